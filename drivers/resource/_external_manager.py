@@ -80,8 +80,11 @@ class ExternallyManagedResource(Resource):
         return 0.0 if self.managed.query().state is ReportedState.DOWN else math.inf
 
     def ask_before_start(self) -> Status | None:
-        self._state_before_start = self.managed.query().state
+        self._state_before_start = self._query_before_start().state
         return self._run_check_command(_STATUSES[self._state_before_start])
+
+    def _query_before_start(self) -> external_manager.ManagerReply:
+        return self.managed.query()
 
     def _run_check_command(self, status: Status) -> Status:
         return checked_status(self, status)

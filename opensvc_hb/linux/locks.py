@@ -65,6 +65,17 @@ def lock_within(lock_fd: int, limit_s: float, poll_s: float, kind: int = fcntl.L
     return wait_until(lambda: try_lock(lock_fd, kind), limit_s, poll_s)
 
 
+@contextlib.contextmanager
+def lock_if_possible(path: Path, limit_s: float, poll_s: float) -> Iterator[None]:
+    """Hold a lock that no safety depends on; go on without it after `limit_s`, or without its file."""
+    with contextlib.ExitStack() as exit_stack:
+        with contextlib.suppress(OSError):
+            lock_fd = open_lock(path)
+            exit_stack.callback(os.close, lock_fd)
+            lock_within(lock_fd, limit_s, poll_s)
+        yield
+
+
 def lock_singleton(path: Path, take: Callable[[int], bool] = try_lock) -> int | None:
     """Take a single-instance lock, and return its descriptor; None if another process has it."""
     with contextlib.ExitStack() as exit_stack:

@@ -6,6 +6,7 @@ cluster decides when and on which node it runs (`linux/managers/unit_drop_ins`).
 
 import contextlib
 import functools
+import math
 import os
 from collections.abc import Iterator, Mapping
 from pathlib import Path
@@ -22,9 +23,10 @@ from opensvc_hb.agent.resource import (
     Severity,
     Status,
 )
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.managers import slow_start, systemd_unit, unit_causes, unit_groups
-from opensvc_hb.linux.managers.external_manager import ReportedState
-from opensvc_hb.linux.managers.systemd_unit import QUERIES_S, Unit, timespan_s, unit_name
+from opensvc_hb.linux.managers.external_manager import ManagerReply, ReportedState
+from opensvc_hb.linux.managers.systemd_unit import QUERIES_S, Unit, timespan_s, turn_at_systemd, unit_name
 from opensvc_hb.linux.managers.unit_drop_ins import DropIns
 from opensvc_hb.linux.managers.unit_ends import End
 from opensvc_hb.linux.managers.unit_stop import is_stop_ordered
@@ -152,6 +154,10 @@ class UnitApp(ExternallyManagedResource):
     def wait_limit_s(self) -> float:
         return unit_wait_limit_s(self.managed, self.belongings, self.context.svcname)
 
+    def _query_before_start(self) -> ManagerReply:
+        with turn_at_systemd(self.context.runtime, self._timeout_s("start") / 4):
+            return self.managed.query()
+
     def prepare(self) -> None:
         """Permit the units to start, and install the drop-ins that block starts outside the cluster."""
         properties = self.managed.require_loadable()
@@ -221,12 +227,19 @@ class UnitApp(ExternallyManagedResource):
             if stamp_path.stat().st_mtime < peer_ran_until:
                 os.utime(stamp_path, (peer_ran_until, peer_ran_until))
 
+    def stop(self) -> None:
+        left_s = 0.0  # an urgent stop takes no turn
+        if self.stop_by is not None:
+            left_s = min(self.stop_by, self.kill_at or math.inf) - boottime()
+        if self.managed.processes():
+            with turn_at_systemd(self.context.runtime, left_s / 2):
+                self.managed.query()  # the order and the lookups all use this answer
+        super().stop()
+
     def before_stop(self) -> None:
         """Forbid any further start of the unit; do the lookups of `after_stop` before the outage."""
         self.belongings.keeps_permits = self.stays_here
         self.managed.is_alone = self.is_restarted  # no start would follow for the units that need this one
-        if not self.managed.has_answered:
-            self.managed.query()  # the order and the lookups all use this answer
         is_up = self.managed.is_active or bool(self.managed.processes())
         self.belongings.begin_stop(is_up)
         if is_up and self.stop_by is not None:

@@ -328,7 +328,8 @@ class NodeAdapter:
 
     def stop_obstacles(self, svcname: str, thaw_wait_s: float = busy.THAW_WAIT_S) -> list[str]:
         holdings = self.holdings(svcname)
-        return [*busy.stop_obstacles(holdings, thaw_wait_s), *busy.systemd_obstacles(holdings, run_tool)]
+        obstacles = busy.stop_obstacles(holdings, thaw_wait_s)
+        return [*obstacles, *busy.systemd_obstacles(holdings, run_tool, str(self._root.run), 4 * thaw_wait_s)]
 
     def restart(
         self, svcname: str, rid: str, attempt: str, may_begin: Callable[[], bool] = lambda: True

@@ -28,7 +28,7 @@ from opensvc_hb.core.turn import Turn
 LEAD_TIMEOUT_SHARE = 0.45
 LEAD_MAX_S = 1.2
 PROBE_VALID_S = 8.0  # how long the result of an address probe stays valid
-PROBES_MAX = 100  # the most network probes per step, since each one needs a process
+PROBES_MAX = 100  # the most network probes per step: the runner's workers make so many at once
 
 _START_VERDICTS = frozenset({Verdict.OFFER, Verdict.WAIT, Verdict.START})
 
@@ -52,10 +52,8 @@ def prefetch_likely_starts(turn: Turn) -> None:
     new_times = dict.fromkeys(probed_names + unprobed_names, turn.now)
     if new_times or len(prefetch_times) < len(turn.state.prefetched):
         turn.state = replace(turn.state, prefetched={**prefetch_times, **new_times})
-    for name in probed_names:
-        turn.effects.append(fx.PrefetchServices((services[name].svcname,)))
-    if unprobed_names:
-        turn.effects.append(fx.PrefetchServices(tuple(services[name].svcname for name in unprobed_names)))
+    if new_times:
+        turn.effects.append(fx.PrefetchServices(tuple(services[name].svcname for name in new_times)))
 
 
 def _unused_prefetches(turn: Turn, late_peers: Set[str]) -> dict[str, float]:

@@ -198,7 +198,7 @@ def _await_stop(item: ExternallyManaged, deadline: float) -> bool:
         try:
             item.await_stop(min(deadline - boottime(), _AWAIT_MAX_S))
         except TimedOutError:
-            if item.query().state is ReportedState.UNKNOWN:
+            if item.query().state is ReportedState.UNKNOWN and not item.processes():
                 break
         except HbError:  # the next order reports a lasting error
             break

@@ -3,6 +3,7 @@
 As root, `systemctl` needs no D-Bus daemon. A query is repeated if systemd has just re-executed itself (seen
 with 252 and 257).
 systemd runs its jobs only while no request waits. So an order waits for its job's end, and polls nothing.
+The starts and stops of many services also take turns (`turn_at_systemd`).
 Normally a stop job makes systemd refuse any start that is ordered during it. But at shutdown the units of
 services are stopped after our daemon: an ordinary stop would wait for the daemon, and the daemon for the
 stop. So dependencies are ignored then, and the dependent units are named explicitly. Runs in: the process of
@@ -14,11 +15,13 @@ import math
 import os
 import re
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 
 from opensvc_hb.errors import HbError, TimedOutError
-from opensvc_hb.linux.kernel_files import names_in
+from opensvc_hb.linux.clock import wait_until
+from opensvc_hb.linux.kernel_files import names_in, text_of
+from opensvc_hb.linux.locks import lock_if_possible
 from opensvc_hb.linux.managers import external_manager, unit_ends, unit_groups
 from opensvc_hb.linux.managers.external_manager import ManagerError, ManagerReply, ReportedState
 from opensvc_hb.linux.process.bounded_io import CommandResult
@@ -33,6 +36,10 @@ QUERY_LIMIT_S = 3.0
 ORDER_LIMIT_S = 10.0  # the limit for a systemctl call that does not wait for its job; a reload may delay it
 RELOAD_LIMIT_S = 60.0  # systemd answers nothing while it reloads, which takes long on a node that boots
 PATIENT_POLL_S = 60.0  # a start without a limit of ours asks this often whether systemd still works on it
+_TURN_WAIT_MAX_S = 120.0
+_TURN_POLL_S = 0.03
+_BUSY_WAIT_MAX_S = 1.0  # systemd may have other work, as at a boot
+_BUSY_POLL_S = 0.003
 # The wait after starting a unit of Type=simple, to notice a program that exits at once.
 SETTLE_S = 0.1
 _RETRY_PAUSES_S = (0.2, 0.8)  # pauses before retries: systemd re-executes itself quickly
@@ -356,6 +363,22 @@ class Unit(external_manager.ExternallyManaged):
         properties = self._last_properties
         has_failed = properties.get("ActiveState") == "failed" or properties.get("SubState") == "auto-restart"
         return f"see journalctl -u {self.name}" if has_failed or self.was_restarted_within(within_s) else None
+
+
+@contextlib.contextmanager
+def turn_at_systemd(runtime_dir: str, patience_s: float) -> Iterator[None]:
+    """Hold a turn for the query before an order. It begins when systemd has caught up with earlier orders.
+
+    On a loaded node, a hundred clients at once would leave systemd no processor, and their queries would time
+    out. A unit that is slow by itself delays nobody. After `patience_s`, the query goes without a turn.
+    """
+    with lock_if_possible(Path(runtime_dir, "systemd.lock"), min(patience_s, _TURN_WAIT_MAX_S), _TURN_POLL_S):
+        wait_until(_is_systemd_asleep, min(patience_s / 4, _BUSY_WAIT_MAX_S), _BUSY_POLL_S)
+        yield
+
+
+def _is_systemd_asleep() -> bool:
+    return not text_of("/proc/1/stat").rpartition(") ")[2].startswith("R")
 
 
 def show_argv(*names: str) -> Sequence[str]:

@@ -13,7 +13,7 @@ from opensvc_hb.errors import HbError
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.managers import unit_groups
-from opensvc_hb.linux.managers.systemd_unit import ORDER_LIMIT_S, SYSTEMD_ITSELF, Run, Unit
+from opensvc_hb.linux.managers.systemd_unit import ORDER_LIMIT_S, SYSTEMD_ITSELF, Run, Unit, turn_at_systemd
 from opensvc_hb.linux.process.programs import (
     start_detached,
 )
@@ -56,13 +56,16 @@ def stop_obstacles(holdings: Sequence[Holding], wait_s: float, top: Path = Path(
             return  # stop here: each further frozen file system would cost the same wait
 
 
-def systemd_obstacles(holdings: Sequence[Holding], run: Run) -> list[str]:
+def systemd_obstacles(
+    holdings: Sequence[Holding], run: Run, runtime_dir: str, patience_s: float
+) -> list[str]:
     """Without systemd, a stop would kill the units, and could neither prove that nor start them again."""
     running_unit = next(filter(unit_groups.processes_of, unit_groups.units_of(holdings)), None)
     if running_unit is None:
         return []
     try:
-        _ask_systemd(run, int(boottime()))
+        with turn_at_systemd(runtime_dir, patience_s):
+            _ask_systemd(run, int(boottime()))
     except HbError:
         return [f"systemd does not answer, and so cannot stop {running_unit}: if that lasts, reboot -ff"]
     return []

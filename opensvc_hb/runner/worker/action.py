@@ -12,6 +12,7 @@ import os
 import time
 import traceback
 from collections.abc import Callable, Sequence
+from concurrent.futures.thread import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, NamedTuple, Protocol
 
@@ -32,6 +33,8 @@ from opensvc_hb.runner.protocol.start_permit import may_still_begin
 from opensvc_hb.runner.protocol.worker_messages import WorkerReport
 from opensvc_hb.runner.worker.notifications import run_notify_command
 from opensvc_hb.runner.worker.settings import WorkerSettings
+
+PREFETCH_THREADS = 32  # a probe of an address mostly waits, and a process for each would cost far more
 
 Send = Callable[[WorkerReport], None]
 MayBegin = Callable[[], bool]
@@ -130,8 +133,8 @@ def run_request(request: Request, adapter: AgentAdapter, send: Send, settings: W
         wait_for_action(settings.locks, svcname)
         return _result_from_probe(WorkerReport(), adapter.verify(svcname))
     if verb is ActionVerb.AHEAD:
-        for name in (svcname, *request.others):
-            adapter.prefetch(name)
+        with ThreadPoolExecutor(PREFETCH_THREADS) as pool:
+            list(pool.map(adapter.prefetch, (svcname, *request.others)))
         return RunResult(WorkerReport())
     if verb is ActionVerb.ANNOUNCE:
         return _result_from_exit(adapter.announce(svcname))

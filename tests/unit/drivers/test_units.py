@@ -17,6 +17,7 @@ from opensvc_hb.core.model.states import Status as Answers
 from opensvc_hb.core.model.status import ResourceStatus, ServiceStatus
 from opensvc_hb.core.queries.health import service_report
 from opensvc_hb.linux.clock import boottime
+from opensvc_hb.linux.locks import open_lock, try_lock
 from opensvc_hb.linux.managers import external_manager, package_manager, unit_groups
 from opensvc_hb.linux.managers.external_manager import (
     ExternallyManaged,
@@ -31,6 +32,7 @@ from opensvc_hb.linux.managers.systemd_unit import (
     reply_from,
     show_argv,
     timespan_s,
+    turn_at_systemd,
     unit_and_triggered,
     unit_name,
 )
@@ -467,8 +469,18 @@ def test_stop_asks_for_a_halt_if_the_unit_does_not_rule_one_out(tmp_path, shown)
     assert "systemctl is-system-running" in systemd.ran
 
 
-@pytest.mark.parametrize(("reply", "orders"), [(UP, 3), (UNKNOWN, 1)])
-def test_slow_stop_is_awaited_again_only_while_systemd_answers(ours, reply, orders):
+def test_query_before_an_order_takes_its_turn_and_outlasts_a_stuck_holder(tmp_path):
+    lock_fd = open_lock(tmp_path / "systemd.lock")
+    with turn_at_systemd(str(tmp_path), LIMIT_S):
+        assert not try_lock(lock_fd)
+    assert try_lock(lock_fd)
+    with turn_at_systemd(str(tmp_path), 0.02):
+        pass
+    os.close(lock_fd)
+
+
+@pytest.mark.parametrize("reply", [UP, UNKNOWN])
+def test_slow_stop_is_awaited_again_while_its_program_runs(ours, reply):
     class Slow(Ours):
         awaits_stop = True
         awaited = 0
@@ -483,7 +495,7 @@ def test_slow_stop_is_awaited_again_only_while_systemd_answers(ours, reply, orde
     thing = ours(reply)
     thing.__class__ = Slow
     external_manager.stop(thing, boottime() + LIMIT_S, print)
-    assert (thing.awaited, thing.processes()) == (orders, ())
+    assert (thing.awaited, thing.processes()) == (3, ())
 
 
 @pytest.mark.parametrize(

@@ -121,11 +121,12 @@ def test_node_leave_is_refused_if_service_start_on_other_node_would_fail(tmp_pat
 
 
 @pytest.mark.parametrize(("runs", "answers", "count"), [(True, False, 1), (True, True, 0), (False, False, 0)])
-def test_silent_systemd_is_an_obstacle_for_a_unit_that_runs(monkeypatch, runs, answers, count):
+def test_silent_systemd_is_an_obstacle_for_a_unit_that_runs(tmp_path, monkeypatch, runs, answers, count):
     def systemctl(argv, _limit_s):
         if not answers:
             raise TimedOutError("systemctl did not end")
         return CommandResult(argv, 0, "ActiveState=active", "")
 
     monkeypatch.setattr(busy.unit_groups, "processes_of", lambda _unit: runs)
-    assert len(busy.systemd_obstacles([Holding(HoldingKind.UNIT, "web.service")], systemctl)) == count
+    holdings = [Holding(HoldingKind.UNIT, "web.service")]
+    assert len(busy.systemd_obstacles(holdings, systemctl, str(tmp_path), 0.0)) == count

@@ -53,14 +53,16 @@ def test_address_conflict_is_probed_once_shortly_before_peer_times_out():
     assert state.prefetched == {"svc1": pytest.approx(ASKED_AT)}
 
 
-@pytest.mark.parametrize(("asks_ahead", "expected"), [(True, [PROBES_MAX, 50, 0]), (False, [1, 0, 0])])
+@pytest.mark.parametrize(
+    ("asks_ahead", "expected"), [(True, [PROBES_MAX, 50, 0]), (False, [PROBES_MAX + 50, 0, 0])]
+)
 def test_only_services_with_slow_preconditions_are_probed_before_takeover(asks_ahead, expected):
     """Questions for a thousand other services would still run when the starts begin."""
     state, _ = tick(node([f"svc{number}" for number in range(PROBES_MAX + 50)], asks_ahead), ASKED_AT - 0.01)
     asked = []
     for later_s in (0.0, 0.1, 0.2):
         state, effects = step(state, Ticked(), ASKED_AT + later_s)
-        asked.append(len(only(effects, fx.PrefetchServices)))
+        asked.append(sum(len(effect.svcnames) for effect in only(effects, fx.PrefetchServices)))
     assert asked == expected
     assert len(state.prefetched) == PROBES_MAX + 50
 
