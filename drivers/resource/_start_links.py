@@ -1,6 +1,6 @@
 """Finds the start scripts that only links in SVC.d name, as in the agents before 1.8.
 
-Those agents run `S10name` at a start, `K90name` at a stop and `C10name` for a status. The folder is often on
+Those agents run S10name at a start, K90name at a stop and C10name for a status. The folder is often on
 the service's own disk, so no validation of the file can see it.
 """
 

@@ -557,12 +557,15 @@ def test_container_in_the_former_network_of_another_one_is_down(node, engine, mo
     assert node.statuses() == {"container#1": status}
 
 
-def test_check_names_what_keeps_agent_1_8_at_warn(tmp_path, monkeypatch):
+@pytest.mark.parametrize(("heartbeat", "named"), [({"hb#0": {"status": "up"}}, ["fs#1"]), ({}, [])])
+def test_check_names_what_keeps_agent_1_8_at_warn(tmp_path, monkeypatch, heartbeat, named):
+    """A kept status without the heartbeat is from before the adoption."""
     node = Node(tmp_path, "1.8", monkeypatch)
     node.write(MOUNT)
-    node.keep_status(avail="up", resources={"fs#1": {"status": "up", "log": "info: a\nwarn: it is odd\n"}})
+    mount = {"status": "up", "log": "info: a\nwarn: it is odd\n"}
+    node.keep_status(avail="up", resources={"fs#1": mount, **heartbeat})
     findings = installed_limits.limit_findings(node.agent, node.adapter.loader().service("web"))
-    assert [rid for rid, _finding in findings] == ["fs#1"]
+    assert [rid for rid, _finding in findings] == named
 
 
 def _record(node, calls, *rids):
