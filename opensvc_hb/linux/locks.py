@@ -9,13 +9,16 @@ import contextlib
 import fcntl
 import os
 import stat
+import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from opensvc_hb.linux.clock import wait_until
+from opensvc_hb.linux.clock import boottime, wait_until
 from opensvc_hb.linux.kernel_files import all_pids, bytes_of, names_in, text_of
 
 OWNER_ONLY = 0o600
+_POLL_MIN_S = 0.002
+_POLL_MAX_S = 0.25
 
 
 def open_lock(path: str | Path, mode: int = os.O_RDWR) -> int:
@@ -66,13 +69,16 @@ def lock_within(lock_fd: int, limit_s: float, poll_s: float, kind: int = fcntl.L
 
 
 @contextlib.contextmanager
-def lock_if_possible(path: Path, limit_s: float, poll_s: float) -> Iterator[None]:
+def lock_if_possible(path: Path, limit_s: float) -> Iterator[None]:
     """Hold a lock that no safety depends on; go on without it after `limit_s`, or without its file."""
     with contextlib.ExitStack() as exit_stack:
         with contextlib.suppress(OSError):
             lock_fd = open_lock(path)
             exit_stack.callback(os.close, lock_fd)
-            lock_within(lock_fd, limit_s, poll_s)
+            began_at = boottime()
+            while not try_lock(lock_fd) and boottime() < began_at + limit_s:
+                # A long wait means many waiters, whose polls would take the processor from the holder.
+                time.sleep(min(_POLL_MIN_S + (boottime() - began_at) / 20, _POLL_MAX_S))
         yield
 
 

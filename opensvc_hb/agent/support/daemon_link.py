@@ -29,13 +29,13 @@ def ask_daemon(root: Root, request: Mapping[str, Any], timeout_s: float = REPLY_
         return {"ok": False, "running": is_running, "error": str(error)}
 
 
-def compare_nodes(root: Root) -> Mapping[str, Any]:
+def compare_nodes(root: Root, further_s: float = 0.0) -> Mapping[str, Any]:
     """Have the daemons compare the nodes now; a comparison that is missing becomes a warning."""
     from opensvc_hb.linux.containers.stack import KeptStacks  # imported late for speed
 
     # A round that is under way ends first, and each round asks compose twice about each stack.
     limit_s = 6 * REPLY_WAIT_S + 4 * STACK_ALLOWANCE_S * len(KeptStacks(str(root.var)).all())
-    reply = ask_daemon(root, {"request": "compare"}, limit_s)
+    reply = ask_daemon(root, {"request": "compare"}, limit_s + further_s)
     error_rows = [("the nodes were not compared", "", reply["error"])] if reply.get("running") else []
     return {**reply, "warnings": [*reply.get("warnings", ()), *reply.get("unknown", ()), *error_rows]}
 

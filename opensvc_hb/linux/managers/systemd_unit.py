@@ -37,7 +37,6 @@ ORDER_LIMIT_S = 10.0  # the limit for a systemctl call that does not wait for it
 RELOAD_LIMIT_S = 60.0  # systemd answers nothing while it reloads, which takes long on a node that boots
 PATIENT_POLL_S = 60.0  # a start without a limit of ours asks this often whether systemd still works on it
 _TURN_WAIT_MAX_S = 120.0
-_TURN_POLL_S = 0.03
 _BUSY_WAIT_MAX_S = 1.0  # systemd may have other work, as at a boot
 _BUSY_POLL_S = 0.003
 # The wait after starting a unit of Type=simple, to notice a program that exits at once.
@@ -372,7 +371,7 @@ def turn_at_systemd(runtime_dir: str, patience_s: float) -> Iterator[None]:
     On a loaded node, a hundred clients at once would leave systemd no processor, and their queries would time
     out. A unit that is slow by itself delays nobody. After `patience_s`, the query goes without a turn.
     """
-    with lock_if_possible(Path(runtime_dir, "systemd.lock"), min(patience_s, _TURN_WAIT_MAX_S), _TURN_POLL_S):
+    with lock_if_possible(Path(runtime_dir, "systemd.lock"), min(patience_s, _TURN_WAIT_MAX_S)):
         wait_until(_is_systemd_asleep, min(patience_s / 4, _BUSY_WAIT_MAX_S), _BUSY_POLL_S)
         yield
 

@@ -11,7 +11,7 @@ from typing import Any
 from opensvc_hb.admin.cluster.heartbeat_disks import disk_obstacles
 from opensvc_hb.agent.adapters.declaration import Declaration, Declarations
 from opensvc_hb.agent.adapters.unobeyed_keywords import ignored_key_notices
-from opensvc_hb.agent.config.names import misnamed_files
+from opensvc_hb.agent.config.names import list_services, misnamed_files
 from opensvc_hb.agent.support.daemon_link import ask_daemon, compare_nodes
 from opensvc_hb.cli.hbmgr.check import sources
 from opensvc_hb.cli.hbmgr.check.report import NO_DAEMON, CheckReport
@@ -50,6 +50,7 @@ from opensvc_hb.node.stored_plans import unfinished_commands
 
 # The limit of errors shown per file: a wrong file, such as a saved web page, would give hundreds.
 ERRORS_PER_FILE = 10
+COMPARISON_S = 1.0  # the further wait for each service's comparison, which a loaded node needs
 REPORTS_WITHIN_S = 3.0  # three heartbeats at their longest interval
 
 
@@ -276,7 +277,7 @@ def _begin_comparison(root: Root) -> Callable[[], Mapping[str, Any]]:
 
     def ask() -> None:
         try:
-            replies.put(compare_nodes(root))
+            replies.put(compare_nodes(root, COMPARISON_S * len(list_services(root))))
         except Exception as error:  # the top of a thread
             replies.put({"running": True, "error": plain_text(error)})
 
