@@ -8,7 +8,6 @@ from opensvc_hb.agent.actions.run import run_action
 from opensvc_hb.agent.actions.sequences import Options
 from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
 from opensvc_hb.agent.resource import CommandResult
-from opensvc_hb.linux.storage import mounts
 from opensvc_hb.node.ownership import (
     ACTION_TAG,
     RESOURCE_TAG,
@@ -117,7 +116,6 @@ def test_guardian_watches_mount_point_also_by_its_resolved_path(tmp_path):
     real, link = tmp_path / "real", tmp_path / "link"
     real.mkdir()
     link.symlink_to(real)
-    mounts.mount_points_of.cache_clear()
     (tmp_path / "proc/self").mkdir(parents=True)
     table = tmp_path / "proc/self/mountinfo"
     table.write_text("22 1 0:20 / / rw - ext4 /dev/vda rw\n")
@@ -127,12 +125,10 @@ def test_guardian_watches_mount_point_also_by_its_resolved_path(tmp_path):
     try:
         names = [holding.name for holding in fs.holds()]
         assert names == [f"{link}/data", f"{real}/data", "/dev/x"]
-        mounts.mount_points_of.cache_clear()
         table.write_text(f"23 1 0:21 / {tmp_path} rw - nfs host:/x rw\n")
         assert [holding.name for holding in fs.holds()] == [f"{link}/data", "/dev/x"]
     finally:
         type(fs).proc_path = before
-        mounts.mount_points_of.cache_clear()
     assert {holding.kind for holding in fs.holds()} == {HoldingKind.MOUNT_POINT, HoldingKind.DEVICE}
 
 
