@@ -42,7 +42,7 @@ from opensvc_hb.core.model.monitored_resources import (
 )
 from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer, Phase
 from opensvc_hb.core.model.replace import replace
-from opensvc_hb.core.model.states import NODE_FAULTS, STORAGE_FAULTS, ActionVerb, Cause, State, Status
+from opensvc_hb.core.model.states import NODE_FAULTS, STORAGE_FAULTS, ActionVerb, Avail, Cause, State, Status
 from opensvc_hb.core.model.status import ResourceStatus
 from opensvc_hb.core.queries.relations import unmet
 from opensvc_hb.core.queries.summarise import is_shared
@@ -146,7 +146,11 @@ def _has_been_up(instance: Instance, report: ResourceStatus) -> bool:
     """A start succeeds only if no resource is down, so one that is down at its first probe has died since."""
     is_first_probe = instance.monitored.resource(report.rid).status is None
     follows_start = is_first_probe and instance.monitored.first_minute.follows_start
-    return report.status is Status.UP or (follows_start and report.status is not Status.UNKNOWN)
+    if report.status is not Status.UNKNOWN:
+        return report.status is Status.UP or follows_start
+    # The start's own probe has found the service up only if each needed resource could tell.
+    has_lost_answer = any(failed.rid == report.rid for failed in instance.health.failed_resources)
+    return follows_start and has_lost_answer and instance.resources is Avail.UP
 
 
 def _was_restored(record: WatchedResource) -> bool:

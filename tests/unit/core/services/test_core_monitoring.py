@@ -16,7 +16,7 @@ from opensvc_hb.core.model.events import (
     Ticked,
 )
 from opensvc_hb.core.model.guardian_schedule import END_SHARE
-from opensvc_hb.core.model.monitored_resources import MonitoredResources
+from opensvc_hb.core.model.monitored_resources import FirstMinute, MonitoredResources
 from opensvc_hb.core.model.node_state import Lease, Liveness, new_node
 from opensvc_hb.core.model.states import MONITOR_ANSWERS, ActionVerb, Avail, Cause, State, Status, Verb
 from opensvc_hb.core.model.status import ResourceStatus
@@ -736,3 +736,18 @@ def test_monitor_acts_only_on_a_resource_that_it_has_seen_up(was_up, verbs):
     config = replace(config, services={"svc1": replace(config.services["svc1"], monitoring=monitoring)})
     state, _ = step(running_node(config), report(UP if was_up else DOWN), NOW)
     assert actions(step(state, report(DOWN), NOW)[1]) == verbs
+
+
+@pytest.mark.parametrize(("after_start", "seen_up"), [(Avail.UP, {"app#1"}), (Avail.DOWN, set())])
+def test_probe_of_the_start_counts_as_seen_up_if_the_next_one_cannot_tell(after_start, seen_up):
+    """A server may be too full for its check at once, and hang later."""
+    config = watched_config()
+    monitoring = Monitoring((Monitored("app#1", 2, must_be_seen_up=True),))
+    config = replace(config, services={"svc1": replace(config.services["svc1"], monitoring=monitoring)})
+    state = running_node(config)
+    records = replace(state.instances["svc1"].monitored, first_minute=FirstMinute(follows_start=True))
+    started = replace(state.instances["svc1"], resources=after_start, monitored=records)
+    unknown = (ResourceStatus("app#1", Status.UNKNOWN),)
+    event = ResourcesReported("svc1", Avail.UNKNOWN, unknown, failed=unknown)
+    state, _ = step(replace(state, instances={"svc1": started}), event, NOW)
+    assert state.instances["svc1"].monitored.seen_up == seen_up
