@@ -186,6 +186,7 @@ class Components:
             settings.status_interval_s,
             watch_interval_s=settings.monitor_interval_s,
             on_action=self._failures.on_action,
+            on_up=self._watch_processes,
             on_holdings=lambda *args: self.configuration.compare_holdings(*args),  # noqa: PLW0108  # made below
         )
         self._screens = AgentScreens(
@@ -517,6 +518,13 @@ class Components:
             self._inbox.put(event)
         if instance is not None and instance.state not in PERMISSIVE:
             self._failures.on_report(self.board.svcname_of(event.service), event)
+
+    def _watch_processes(self, svcname: str) -> None:
+        """Do not wait for the first check: on a busy node, it may take longer than a dying program lives."""
+        state = self.board.state
+        service = state.config.services.get(state.config.name_by_alias.get(svcname, "")) if state else None
+        if service is not None and service.monitoring.resources:
+            self._failures.on_status(svcname, is_up=True)
 
     def _start_obstacle(self, event: ResourcesReported) -> str | None:
         """A status makes only the quick checks, so other threads may know more."""

@@ -14,6 +14,7 @@ from opensvc_hb.core.model import events as ev
 from opensvc_hb.core.model.effects import ArmGuardian, ArmTimer, DrainLinks, SendNow
 from opensvc_hb.core.model.node_state import Liveness, NodeState
 from opensvc_hb.core.model.start_permit import StartPermit
+from opensvc_hb.core.model.states import Avail
 from opensvc_hb.core.peers.membership import drain_is_incomplete
 from opensvc_hb.core.peers.start_permit import renew_permit
 from opensvc_hb.core.queries.snapshot import make_stored_state
@@ -132,7 +133,7 @@ class EventLoop:
                     self.guardian.configure(inbox_item.config)
                 return None
             case ev.ActionFinished():
-                self.executor.action_ended(inbox_item.action_id)
+                self.executor.action_ended(inbox_item.action_id, inbox_item.avail is Avail.UP)
             case ev.StartWaits():
                 self.executor.action_pending(inbox_item.action_id)
         return inbox_item

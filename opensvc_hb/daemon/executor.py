@@ -115,11 +115,11 @@ class EffectExecutor:
         if self._write_barrier.is_open:
             self.store.write_again(stored_state)
 
-    def action_ended(self, action_id: int) -> None:
+    def action_ended(self, action_id: int, is_up: bool = False) -> None:
         """If the finished action changed resources, schedule a status check of its service."""
         svcname = self._running_actions.pop(action_id, None)
         if svcname is not None:
-            self.statuses.action_ended(svcname)
+            self.statuses.action_ended(svcname, is_up)
 
     def action_pending(self, action_id: int) -> None:
         """Schedule a status check of a service whose start waits for its resources to be ready."""

@@ -69,6 +69,7 @@ class StatusCache(Worker):
     watch_interval_s: float = MONITOR_INTERVAL_S  # `monitor_interval` of hb.conf
     on_holdings: Callable[[str, tuple[str, ...]], None] = lambda _svcname, _held_rids: None
     on_action: Callable[[str], None] = lambda _svcname: None  # gets each service that an action changes
+    on_up: Callable[[str], None] = lambda _svcname: None  # gets each service that an action has left up
 
     close_wait_s = 2.0
 
@@ -122,9 +123,11 @@ class StatusCache(Worker):
             while self._snapshot.get(svcname) is former.get(svcname) and boottime() < deadline:
                 time.sleep(RENEWAL_POLL_S)
 
-    def action_ended(self, svcname: str) -> None:
+    def action_ended(self, svcname: str, is_up: bool = False) -> None:
         """Record that an action has ended, and check its service next."""
         self.submit(lambda: self._schedule.action_ended(svcname, self.clock()))
+        if is_up:
+            self.on_up(svcname)
 
     def latest(self) -> Mapping[str, CachedStatus]:
         """Return the latest statuses by svcname; a service may have none. Runs in: any thread."""

@@ -125,7 +125,7 @@ def test_results_are_stored_in_batches_while_many_actions_run(acts_on, verb):
     class Noting(Hands):
         """Which ends the loop with its first turn."""
 
-        def action_ended(self, action_id):
+        def action_ended(self, action_id, is_up):
             """Nobody looks."""
 
         def perform(self, effects):

@@ -257,6 +257,14 @@ def test_unreadable_status_is_reported_as_unknown(bench):
     assert bench.statuses.common_error.startswith("its status cannot be read: ")
 
 
+def test_service_that_an_action_has_left_up_is_passed_on_before_its_check(bench):
+    up_svcnames = []
+    bench.statuses.on_up = up_svcnames.append
+    bench.statuses.action_ended("svc1", is_up=True)
+    bench.statuses.action_ended("svc2")
+    assert up_svcnames == ["svc1"]
+
+
 def test_failure_dates_from_the_first_crash_since_the_previous_check(bench):
     def check_after(seconds):
         bench.now_s += seconds
