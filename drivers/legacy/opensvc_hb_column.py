@@ -18,7 +18,17 @@ class Column(object):
     def __init__(self, colorize):
         self.colorize = colorize
         self.is_shown = False  # whether the table is the known one
-        self.service = None  # the service whose rows the agent is about to print
+        self.statuses = None  # by group, those of the service whose rows the agent is about to print
+
+    def follow(self, service):
+        """Keep the statuses that the agent computes for a service: a second computation would be as slow."""
+        group_status = service.group_status
+
+        def kept_group_status(*args, **kwargs):
+            self.statuses = group_status(*args, **kwargs)
+            return self.statuses
+
+        service.group_status = kept_group_status
 
     def print(self, *values, **options):
         """Print a part of the table with our column, and anything else as it is."""
@@ -36,10 +46,10 @@ class Column(object):
             return text + "| hb"
         if not self.is_shown:
             return text
-        if self.service is None:
+        if self.statuses is None:
             return text if text.strip(" -+") else text + "+-----"
         rows = text.split("\n")  # the service's row, and one for each guest that has an agent of its own
-        cells = [self.colorize(self.service.group_status()["hb"], lpad=0)] + ["-"] * (len(rows) - 1)
+        cells = [self.colorize(self.statuses["hb"], lpad=0)] + ["-"] * (len(rows) - 1)
         return "\n".join("%s | %s" % pair for pair in zip(rows, cells))
 
 
@@ -73,7 +83,7 @@ def patch(command, colorize, warnings_of):
         return result
 
     def svcmon_normal1(service, *args, **kwargs):
-        column.service = service
+        column.follow(service)
         return print_rows(service, *args, **kwargs)
 
     command.svcmon_normal = svcmon_normal

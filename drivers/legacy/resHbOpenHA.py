@@ -103,6 +103,7 @@ class Hb(resHb.Hb):
         resHb.Hb.__init__(self, rid, "hb.openha", **kwargs)
         self.name = name
         self.problem = ""
+        self.evaluated = self.answer = None  # what the agent's last evaluation has read, and its result
         try:  # not in `on_add`, which the agent skips for a disabled resource
             permission.patch(sys.modules["resources"].Resource, owners_of, ex.excError)
         except (KeyError, AttributeError) as error:
@@ -116,8 +117,15 @@ class Hb(resHb.Hb):
 
     def status(self, *args, **kwargs):
         """Return the current status: the agent's caches are as old as its last evaluation."""
-        kwargs["refresh"] = True
-        return resHb.Hb.status(self, *args, **kwargs)
+        current = self.status_and_messages()
+        if self.evaluated != (current, self.kept_by_agent()):  # `svcmon` asks often, and this writes files
+            kwargs["refresh"] = True
+            self.answer = resHb.Hb.status(self, *args, **kwargs)
+            self.evaluated = (current, self.kept_by_agent())
+        return self.answer
+
+    def kept_by_agent(self):
+        return repr([getattr(self, name, None) for name in ("rstatus", "status_logs", "status_log_str")])
 
     def _status(self, verbose=False):
         try:

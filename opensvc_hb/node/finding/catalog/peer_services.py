@@ -32,7 +32,7 @@ ALARMS = {
         Case(
             "",
             "{subject} does not have {file}, or has it disabled, and cannot take it over: send it with:",
-            "{subject} lacks the file of {service}, or has it disabled.",
+            "{subject} lacks the file of {service}, or its [hb#N].",
             "{subject} cannot take over.",
             "To send the file:",
         ),
