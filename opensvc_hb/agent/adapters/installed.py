@@ -241,8 +241,8 @@ class InstalledAdapter(Agent):
         with contextlib.suppress(HbError):  # nothing must keep the agent from its stop
             if loader.started_version(svcname) is not None:
                 removed = installed_recovery.removed_resources(loader.running(svcname))
-        installed_recovery.stop_removed_programs(removed, times)
         service = self._readable_service(svcname)
+        installed_recovery.stop_removed_programs(removed, service, times)
         if service is not None:
             if times.stop_by is None and _stop_at_once(service, times):
                 return 0

@@ -121,8 +121,22 @@ def may_have_refused(service: Service, members: Sequence[ServiceResource]) -> bo
     return False
 
 
-def stop_removed_programs(removed: Sequence[ServiceResource], times: StopTimes) -> None:
-    """Stop the applications and containers among these resources, while their storage is still there."""
+def _container_place(member: ServiceResource) -> tuple[str, ...] | None:
+    resource = member.resource
+    if not isinstance(resource, AgentContainer):
+        return None
+    return member.rid, resource.engine_name, resource.socket, resource.container_name
+
+
+def stop_removed_programs(
+    removed: Sequence[ServiceResource], service: Service | None, times: StopTimes
+) -> None:
+    """Stop the applications and containers among these resources, while their storage is still there.
+
+    The agent still finds a container whose image or options were edited, and stops it in its turn.
+    """
+    in_file = set(map(_container_place, moving(service.members) if service else ())) - {None}
+    removed = [member for member in removed if _container_place(member) not in in_file]
     for program in _programs(removed):
         _call_stop(program, times)
     finish([member for member in removed if member.rid.startswith(("app#", "container#"))], times)

@@ -160,6 +160,7 @@ def test_running_services_are_adopted_moved_changed_and_left_running(workdir, ne
         n1.run(f"svcmgr -s {REGISTRY} docker {words}", LIMIT_S)
         site.type("2-setup/agents.md#apply-an-edit")
         assert site.answer().split() == ["2", row]
+        assert "ended by signals" not in n1.status(f"hbmgr logs {REGISTRY} -n 500")
         n2.run(f"grep 'image = registry:2' /etc/opensvc/{REGISTRY}.conf")
         wait_until_well(n1)
 

@@ -8,9 +8,11 @@ import subprocess
 
 import pytest
 
+from opensvc_hb.agent.adapters import installed_recovery
 from opensvc_hb.agent.adapters.installed import InstalledAdapter
 from opensvc_hb.agent.resource import CommandResult, Occasion, Severity
 from opensvc_hb.agent.service import observation
+from opensvc_hb.agent.service.model import with_removed
 from opensvc_hb.agent.support.run_script import ScriptExit
 from opensvc_hb.linux.containers.docker_engine import Engine
 from opensvc_hb.linux.kernel_files import command_line
@@ -85,6 +87,24 @@ def test_engine_has_one_finding_for_each_fault_and_otherwise_none(severities, fa
 def test_published_port_is_taken_only_by_a_listener_on_its_address(severities, address, expected):
     with socket.create_server(("127.0.0.1", 0)) as server:
         assert severities(option=f"--ip {address}", run_args=f"-p {server.getsockname()[1]}:80") == expected
+
+
+@pytest.mark.parametrize(("edit", "stopped"), [("de9a91835513", []), ("container#2", ["container#2"])])
+def test_edited_container_is_left_to_the_agents_stop(top, monkeypatch, edit, stopped):
+    root = Root(make_tree(top, "1.8"))
+    adapter = InstalledAdapter(root, "n1", find_agent(top), run_query=dockerd)
+    text = WEB.format(data="/srv/web/docker", option="", run_args="")
+    versions = []
+    for version in (text, text.replace(edit, f"{edit}0")):
+        (root.etc / "web.conf").write_text(version)
+        versions.append(adapter.loader().service("web"))
+    started, edited = versions
+    removed = installed_recovery.removed_resources(with_removed(edited, started))
+    finished = []
+    monkeypatch.setattr(installed_recovery, "finish", lambda members, _times: finished.extend(members))
+    installed_recovery.stop_removed_programs(removed, edited, None)
+    assert removed
+    assert [member.rid for member in finished] == stopped
 
 
 ON_VOLUME = """[DEFAULT]
