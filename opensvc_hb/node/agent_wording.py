@@ -75,8 +75,9 @@ class _Wording(NamedTuple):
 def _om_words(path: str, arguments: Sequence[str]) -> list[str]:
     """Return a command of agent 2.1, which has no --cluster, and without --local needs its own daemon."""
     verb, *rest = (word for word in arguments if word != "--cluster")
-    if verb in ("start", "stop"):  # the variable bypasses our hook
+    is_guarded = "--rid" in rest and "--cluster" not in arguments  # our driver asks where the service runs
+    if verb in ("start", "stop") and not is_guarded:  # the variable bypasses our hook
         return ["OPENSVC_HB_CALLER=1", "om", path, verb, "--local", *rest]
-    if verb == "thaw":
+    if verb in ("start", "stop", "thaw"):
         return ["om", path, verb, "--local", *rest]
     return ["om", path, verb, *rest]
