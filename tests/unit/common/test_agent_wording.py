@@ -12,6 +12,7 @@ from tests.lab.agents.trees import make_tree
     ("version", "ours", "theirs"),
     [
         ("2.1", "svcmgr -s web --cluster stop", f"{CALLER_VARIABLE}=1 om web stop --local"),
+        ("2.1", "svcmgr -s web start --rid fs", "om web start --local --rid fs"),
         ("2.1", "svcmgr -s web startstandby", "om web startstandby"),
         ("2.1", "svcmgr -s web thaw", "om web thaw --local"),
         ("2.1", "svcmgr -s web print status", "om web print status"),
