@@ -275,7 +275,7 @@ def test_status_page_of_one_service_shows_its_alarms_resources_and_recent_change
     document = page(world, NODES[0])
     document["services"] = {"registry": document["services"]["registry"]}
     document["other_alarms"] = 1
-    document["services"]["registry"]["instances"][NODES[0]]["origin"] = ORIGIN
+    document["services"]["registry"]["instances"][NODES[0]].update(origin=ORIGIN, since_s=60.0)
     resources = {
         "fs#1": {"status": "up", "label": "/dev/mapper/web@/srv/web", "log": ""},
         "app#1": {"status": "warn", "label": "launcher", "log": "warn: check reports errors (2)\n"},
@@ -287,6 +287,11 @@ def test_status_page_of_one_service_shows_its_alarms_resources_and_recent_change
     )
     events = {"registry": history_lines(History("registry", (), (outage,)), 5, ZONE)}
     check("status-service.txt", service_page(document, kept, events, zone=ZONE))
+
+
+def test_status_page_says_that_its_resources_are_older_than_the_state(world):
+    kept = {"registry.opensvc.com": {"age_s": 3600.0, "status": {"resources": {}}}}
+    assert " ago, before it became STARTED\n" in service_page(page(world, NODES[0]), kept, {})
 
 
 def test_live_status_view_is_cut_to_terminal_height(world, check):

@@ -1,5 +1,6 @@
 """`hbmgr status SVC`: one service on one page, with its resources and what happened to it last."""
 
+import math
 from collections.abc import Mapping, Sequence
 from datetime import tzinfo
 from typing import Any
@@ -15,10 +16,11 @@ from opensvc_hb.cli.hbmgr.text import (
     shown_links,
     wrap_lines,
 )
-from opensvc_hb.node.status_types import NodeStatus
+from opensvc_hb.node.status_types import InstanceStatus, NodeStatus
 from opensvc_hb.parsing.printable import duration_text, escape_document
 
 MAX_EVENTS = 5
+_SAME_MOMENT_S = 1.0  # the two ages come from separate answers
 
 
 def service_page(
@@ -36,7 +38,8 @@ def service_page(
     for name, service in document["services"].items():
         for remark in service.get("remarks", ()):
             lines += wrap_lines("note  ", 6, f"{name}: {remark}")
-        lines += _resource_lines(name, cached_status.get(service["service"]), colours)
+        instance = service["instances"].get(document["node"], {})
+        lines += _resource_lines(name, instance, cached_status.get(service["service"]), colours)
     for name, event_lines in events.items():
         lines += ["", f"last changes of {name}" if len(events) > 1 else "last changes", *event_lines]
     down_links = [link for link in shown_links(document["links"]) if link["status"] != "UP"]
@@ -46,11 +49,16 @@ def service_page(
     return "\n".join(lines) + "\n"
 
 
-def _resource_lines(name: str, cached_status: Mapping[str, Any] | None, colours: bool) -> list[str]:
+def _resource_lines(
+    name: str, instance: InstanceStatus, cached_status: Mapping[str, Any] | None, colours: bool
+) -> list[str]:
     if cached_status is None:
         return []
     service_status = escape_document(cached_status["status"])
-    lines = ["", f"resources of {name} here, {duration_text(cached_status['age_s'])} ago"]
+    heading = f"resources of {name} here, {duration_text(cached_status['age_s'])} ago"
+    if cached_status["age_s"] > instance.get("since_s", math.inf) + _SAME_MOMENT_S:
+        heading += f", before it became {instance['state']}"
+    lines = ["", heading]
     rid_width = max((len(rid) for rid in service_status["resources"]), default=0)
     indent = rid_width + 12
     for rid, resource in service_status["resources"].items():
