@@ -32,6 +32,8 @@ OPENHA_NOT_RUNNING = "open-ha daemons are not running"
 """Scripts from OpenHA's time search the status for this line. Only a node with its folders has them."""
 OPENHA_FOLDERS = ("/etc/openha", "/usr/local/cluster")
 UNDETERMINED = "unable to determine cluster service state"
+# A daemon of 0.9.0 sends no status. It runs from the package's upgrade until its restart.
+STATUS_BY_STATE = {"STARTED": "up", "STOPPED": "down"}
 
 
 class DaemonError(Exception):
@@ -158,10 +160,11 @@ def seen(name, ask=DAEMON.instance):
     except DaemonError as error:
         is_read_by_scripts = str(error) == NOT_RUNNING and any(map(os.path.exists, OPENHA_FOLDERS))
         return "warn", [("warn", OPENHA_NOT_RUNNING if is_read_by_scripts else str(error))]
-    if "status" not in instance:
+    status = instance.get("status") or STATUS_BY_STATE.get(instance.get("state"))
+    if status is None:
         return "warn", [("warn", UNDETERMINED)]
     warnings = [("warn", str(warning)) for warning in instance["warnings"]]
-    return str(instance["status"]), warnings + [("info", str(note)) for note in instance["notes"]]
+    return str(status), warnings + [("info", str(note)) for note in instance["notes"]]
 
 
 def forget_old_status(cache_path, rid, current):

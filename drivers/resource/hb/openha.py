@@ -30,6 +30,8 @@ OPENHA_FOLDERS = ("etc/openha", "usr/local/cluster")
 # States in which no instance runs on this node. A daemon that is down is not such a state: its services keep
 # running.
 PASSIVE_STATES = ("STOPPED", "FROZEN_STOP", "UNKNOWN")
+# A daemon of 0.9.0 sends no status. It runs from the package's upgrade until its restart.
+STATUS_BY_STATE = {"STARTED": "up", "STOPPED": "down"}
 
 
 def parse_hb_name(text: str) -> str:
@@ -82,13 +84,14 @@ class HbOpenHa(Resource):
             self.passive = bool(reply.get("running", True))
             return self.report(Status.WARN, UNDETERMINED_TEXT if self.passive else self._not_running_text())
         self.passive = reply.get("state", "UNKNOWN") in PASSIVE_STATES
-        if "status" not in reply:
+        status_text = reply.get("status") or STATUS_BY_STATE.get(reply.get("state", "UNKNOWN"))
+        if status_text is None:
             return self.report(Status.WARN, UNDETERMINED_TEXT)
         for line in (*reply.get("warnings", ()), *reply.get("notes", ())):
             self.say(str(line))
         if reply.get("links_down"):
             self.cause = Cause.NO_LINK
-        return Status[reply["status"].upper()]
+        return Status[status_text.upper()]
 
     def _not_running_text(self) -> str:
         top = Path(self.context.etc).parent.parent

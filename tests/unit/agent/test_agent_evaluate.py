@@ -88,10 +88,11 @@ def test_service_with_only_app_resources_is_not_probed_while_cluster_has_it_stop
     [
         ({"ok": False, "running": False}, Status.WARN, "the heartbeat daemon is not running"),
         ({"ok": False, "code": 3}, Status.WARN, "unable to determine cluster service state"),
-        ({"ok": True, "state": "STARTED"}, Status.WARN, "unable to determine cluster service state"),
+        ({"ok": True, "state": "STARTING"}, Status.WARN, "unable to determine cluster service state"),
         ({"ok": True, "state": "STARTED", "status": "up", "notes": ["no guard"]}, Status.UP, "no guard"),
         ({"ok": True, "state": "STARTED", "status": "warn", "warnings": ["not up"]}, Status.WARN, "not up"),
         ({"ok": True, "state": "STOPPED", "status": "down"}, Status.DOWN, ""),
+        ({"ok": True, "state": "STARTED", "notes": ["of 0.9.0"]}, Status.UP, "of 0.9.0"),
     ],
 )
 def test_heartbeat_resource_status_reflects_state_reported_by_daemon(site, answer, status, message):
