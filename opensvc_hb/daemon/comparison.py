@@ -190,9 +190,8 @@ class NodeComparer(Worker):
                         lines.setdefault("unreached", []).append(ReplyLine(svcname, "", finding.cause))
         for svcname, note in _notes(documents).items():
             lines.setdefault("notes", []).append(ReplyLine(svcname, "", note))
-        remedy = (
-            "upgrade opensvc-hb on all nodes" if _NO_DOCUMENT in documents.values() else "see hbmgr status"
-        )
+        has_new_daemon = _NO_DOCUMENT in documents.values()
+        remedy = "a daemon may have just started, so try again" if has_new_daemon else "see hbmgr status"
         for name, service in state.config.services.items():
             for node in _spare_nodes(state, name):
                 for kind, text in _spare_node_texts(state, name, node, documents[node], remedy):

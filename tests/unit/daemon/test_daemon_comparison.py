@@ -170,7 +170,7 @@ def test_peer_that_sends_no_comparison_data_is_reported_as_unknown(pair):
     n1.peer.incarnation, replies = 8, []
     n1.comparisons.refresh(replies.append)
     n1.turn(n2)
-    text = "n2 was not compared with the running node: upgrade opensvc-hb on all nodes"
+    text = "n2 was not compared with the running node: a daemon may have just started, so try again"
     assert replies[0]["unknown"] == [("db", "n2", text)]
 
 
