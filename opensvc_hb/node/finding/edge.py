@@ -20,7 +20,9 @@ _FINAL_COMMAND = (
     r"(?: [\w@./+-]+){1,2})"
 )
 # The beginning of a command inside a text. A program that has its path already does not match.
-_AGENT_COMMAND = r"(?<![\w/])(?:svcmgr -s [\w./@-]+(?: --cluster)? \w+|tail /var/log/opensvc/\S*)"
+_AGENT_COMMAND = (
+    r"(?<![\w/])(?:svcmgr -s [\w./@-]+(?: --cluster)? \w+(?: --rid\b)?|tail /var/log/opensvc/\S*)"
+)
 # The beginning of a command for root inside a text, and what stands before a command that is to be typed.
 _ROOT_COMMAND = (
     r"(?:hbmgr [a-z]|svcmgr -s |journalctl -|(?:apt|dnf) install |dnf config-manager "
