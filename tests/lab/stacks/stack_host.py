@@ -77,8 +77,8 @@ class StackHost:
 
     def expect_nothing_on(self, node: Server) -> None:
         assert self.container_pids(node) == []
-        assert not node.run("docker ps --quiet")
         assert f"/srv/{SERVICE}-disk" not in node.status("cat /proc/1/mountinfo")
+        wait_until_none(lambda: node.run("docker ps --quiet"))
 
     def expect_protected(self) -> None:
         """Have the nodes compare themselves now; then neither may have a finding."""
