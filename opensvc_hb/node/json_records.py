@@ -47,56 +47,54 @@ def from_json(cls: Callable[..., Record], text: str | bytes) -> Record:
 
 def read_record(cls: Callable[..., Record], json_value: Any) -> Record:
     """Like `from_json`, for JSON that is decoded already."""
-    record: Record = _reader_for(cls)(json_value)
+    record: Record = _reader_for(cls, False)(json_value)
     return record
 
 
 def read_order(cls: Callable[..., Record], json_value: Any) -> Record:
-    """Like `read_record`, for texts that become paths and arguments: a zero byte is refused."""
-    record = read_record(cls, json_value)
-    _refuse_zero_bytes(json_value)
+    """Like `read_record`, for texts that become paths and arguments: a `str` with a zero byte is refused."""
+    record: Record = _reader_for(cls, True)(json_value)
     return record
 
 
-def _refuse_zero_bytes(json_value: Any) -> None:
-    if isinstance(json_value, dict):
-        for name, item in json_value.items():
-            _refuse_zero_bytes(name)
-            _read_field(name, _refuse_zero_bytes, item)
-    elif isinstance(json_value, list):
-        for item in json_value:
-            _refuse_zero_bytes(item)
-    elif isinstance(json_value, str) and "\0" in json_value:
-        raise ValueError("not a text")
-
-
 @cache
-def _reader_for(hint: Any) -> _Reader:
+def _reader_for(hint: Any, is_order: bool) -> _Reader:
     origin = get_origin(hint)
     type_args = get_args(hint)
     if hint is Any:
         return lambda value: value
     if NoneType in type_args:  # the only supported union is `X | None`
-        parse = _reader_for(type_args[0])
+        parse = _reader_for(type_args[0], is_order)
         return lambda value: None if value is None else parse(value)
     if origin is tuple and type_args[-1] is not Ellipsis:
-        return _tuple_reader(type_args)
+        return _tuple_reader(type_args, is_order)
     if origin is tuple or origin in _COLLECTIONS:
-        parse = _reader_for(type_args[0])
+        parse = _reader_for(type_args[0], is_order)
         build = _COLLECTIONS.get(origin, tuple)
         return lambda value: build(map(parse, _as(list, value, "a list")))
     if origin in (dict, abc.Mapping):
-        parse = _reader_for(type_args[1])
-        return lambda value: {name: parse(item) for name, item in _as(dict, value, "an object").items()}
+        parse = _reader_for(type_args[1], is_order)
+        key = _reader_for(str, is_order)
+        return lambda value: {key(name): parse(item) for name, item in _as(dict, value, "an object").items()}
     if issubclass(hint, enum.Enum):
         return _enum_reader(hint)
     if issubclass(hint, tuple):
-        return _named_tuple_reader(hint)
-    return (lambda value: _read_scalar(hint, value)) if hint in _TYPE_NAMES else _dataclass_reader(hint)
+        return _named_tuple_reader(hint, is_order)
+    if hint is str and is_order:
+        return _read_argument
+    if hint in _TYPE_NAMES:
+        return lambda value: _read_scalar(hint, value)
+    return _dataclass_reader(hint, is_order)
 
 
-def _tuple_reader(type_args: tuple[Any, ...]) -> _Reader:
-    item_readers = [_reader_for(type_arg) for type_arg in type_args]
+def _read_argument(json_value: Any) -> Any:
+    if "\0" in _read_scalar(str, json_value):
+        raise ValueError("not a text")
+    return json_value
+
+
+def _tuple_reader(type_args: tuple[Any, ...], is_order: bool) -> _Reader:
+    item_readers = [_reader_for(type_arg, is_order) for type_arg in type_args]
 
     def read_tuple(json_value: Any) -> Any:
         if len(_as(list, json_value, "a list")) != len(item_readers):
@@ -106,8 +104,10 @@ def _tuple_reader(type_args: tuple[Any, ...]) -> _Reader:
     return read_tuple
 
 
-def _named_tuple_reader(cls: Any) -> _Reader:
-    read_object = _object_reader(cls, {name: name not in cls._field_defaults for name in cls._fields})
+def _named_tuple_reader(cls: Any, is_order: bool) -> _Reader:
+    read_object = _object_reader(
+        cls, {name: name not in cls._field_defaults for name in cls._fields}, is_order
+    )
 
     def read_row(json_value: Any) -> Any:
         is_object = isinstance(json_value, dict)
@@ -118,16 +118,16 @@ def _named_tuple_reader(cls: Any) -> _Reader:
     return read_row
 
 
-def _dataclass_reader(cls: Any) -> _Reader:
+def _dataclass_reader(cls: Any, is_order: bool) -> _Reader:
     from dataclasses import MISSING, fields  # imported late, so that svcmon starts fast
 
     is_mandatory = {field.name: field.default is field.default_factory is MISSING for field in fields(cls)}
-    return _object_reader(cls, is_mandatory)
+    return _object_reader(cls, is_mandatory, is_order)
 
 
-def _object_reader(cls: Any, is_mandatory: Mapping[str, bool]) -> _Reader:
+def _object_reader(cls: Any, is_mandatory: Mapping[str, bool], is_order: bool) -> _Reader:
     field_types = get_type_hints(cls)
-    field_readers = {name: _reader_for(field_types[name]) for name in is_mandatory}
+    field_readers = {name: _reader_for(field_types[name], is_order) for name in is_mandatory}
 
     def read_object(json_value: Any) -> Any:
         json_object: Mapping[str, Any] = _as(dict, json_value, "an object")
