@@ -6,12 +6,10 @@ written; after that only the core decides when the daemon exits. The components 
 Runs in: main thread, which becomes the event loop.
 """
 
-import contextlib
 import gc
 import logging
 import os
 import signal
-import threading
 from dataclasses import replace
 from functools import partial
 
@@ -113,9 +111,7 @@ def _install_signals(inbox: Inbox, daemon: Components, notifier: Notifier) -> No
         is_halting = boot_detection.shutdown_in_progress()
         inbox.put(DaemonStopping(StopKind.LEAVE if is_halting else StopKind.RESTART))
         if is_halting:
-            run = partial(run_query, environment_for_actions(os.environ))
-            with contextlib.suppress(RuntimeError):  # without a thread, the stops have their time limits
-                threading.Thread(target=keep_releasing_stops, args=(run,), name="halt", daemon=True).start()
+            keep_releasing_stops(partial(run_query, environment_for_actions(os.environ)))
 
     def on_stop(_signum: int, _frame: object) -> None:
         daemon.errands.run("stop", request_stop)
