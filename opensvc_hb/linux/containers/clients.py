@@ -12,6 +12,7 @@ from datetime import datetime
 from typing import Any, ClassVar
 
 from opensvc_hb.errors import ActionError
+from opensvc_hb.linux.containers.socket_activation import NO_ENGINE_OPTION, would_undo_stop
 from opensvc_hb.linux.managers.systemd_unit import Run
 from opensvc_hb.linux.process.bounded_io import CommandResult
 
@@ -131,6 +132,11 @@ class DockerClient(Client):
 
     engine = "docker"
     _data_root_field = "DockerRootDir"
+
+    def _call(self, *arguments: str) -> CommandResult:
+        if self._program == (self.engine,) and would_undo_stop():
+            return super()._call(NO_ENGINE_OPTION, *arguments)
+        return super()._call(*arguments)
 
 
 class PodmanClient(Client):

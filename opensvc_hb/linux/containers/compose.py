@@ -19,6 +19,7 @@ from opensvc_hb.linux.containers.compose_errors import refusal_cause
 from opensvc_hb.linux.containers.declared import PROJECT, SYSTEM_SOCKET
 from opensvc_hb.linux.containers.docker_api import parsing_docker_reply
 from opensvc_hb.linux.containers.docker_engine import Container
+from opensvc_hb.linux.containers.socket_activation import NO_ENGINE_OPTION
 from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.managers.systemd_unit import Run
 from opensvc_hb.linux.process.bounded_io import CommandResult
@@ -89,8 +90,7 @@ def _plugin_command(run: Run, docker: str, is_one_of_many: bool) -> tuple[str, .
 def _plugin_path(run: Run) -> str:
     """Ask the client where its plugin is; "" if it does not tell, or sees other files, as a snap does."""
     with contextlib.suppress(ActionError), parsing_docker_reply():
-        no_engine = "--host=unix:///dev/null"  # a query on docker's socket would start a stopped engine
-        reply = run(["docker", no_engine, "info", "--format={{json .ClientInfo.Plugins}}"], LIMIT_S)
+        reply = run(["docker", NO_ENGINE_OPTION, "info", "--format={{json .ClientInfo.Plugins}}"], LIMIT_S)
         for plugin in json.loads(reply.stdout):
             if plugin["Name"] == "compose" and not plugin.get("Err") and os.access(plugin["Path"], os.X_OK):
                 return str(plugin["Path"])

@@ -15,10 +15,9 @@ from typing import Any
 
 from opensvc_hb.errors import ActionError, plain_text
 from opensvc_hb.linux.clock import boottime
-from opensvc_hb.linux.containers.socket_activation import would_restart_docker
+from opensvc_hb.linux.containers.socket_activation import would_undo_stop
 from opensvc_hb.linux.process.bounded_io import LimitedStream, TooLongError
 from opensvc_hb.linux.process.secret_words import without_secrets
-from opensvc_hb.node.ownership import ACTION_TAG
 
 SOCKET_PATH_BYTES_MAX = 107  # the size of sun_path in unix(7), without the terminating zero
 CONNECT_LIMIT_S = 2.0
@@ -52,8 +51,6 @@ class Conversation:
         self._limit_s = limit_s  # the time limit for all requests together; None for no limit
         self._clock = clock
         self._deadline = None if limit_s is None else clock() + limit_s
-        if ACTION_TAG not in os.environ and would_restart_docker(path):  # only a start or a stop may do that
-            raise EngineDownError("docker daemon is not running")
         http_status, headers, body = self._http_request("GET", "/_ping")
         if http_status >= _BAD_REQUEST:
             raise _refusal_error(body)
@@ -83,6 +80,8 @@ class Conversation:
 
     def _http_request(self, method: str, target: str, data: str = "") -> tuple[int, bytes, bytes]:
         """Send one HTTP 1.0 request; return the status, headers and body of the answer."""
+        if would_undo_stop(self._socket_path):
+            raise EngineDownError("docker daemon is not running")
         type_header = "Content-Type: application/json\r\n" if data else ""
         header = f"{method} {target} HTTP/1.0\r\nHost: docker\r\n{type_header}Content-Length: {len(data)}\r\n"
         with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_CLOEXEC) as connection:
@@ -98,7 +97,7 @@ class Conversation:
                 raise EngineTimeout(f"docker daemon does not answer within {self._limit_s:g} s") from None
             except OSError as error:
                 # A broken connection means that the daemon is down only if nothing listens on its socket now.
-                if not is_listening(self._socket_path):
+                if would_undo_stop(self._socket_path) or not is_listening(self._socket_path):
                     raise EngineDownError("docker daemon is not running") from None
                 raise _query_error(error) from error
         headers, _, body = response.partition(b"\r\n\r\n")

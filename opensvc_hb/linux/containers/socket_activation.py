@@ -5,28 +5,45 @@ its end of the socket when its stop begins, so a client that comes during the st
 Source: proc_net(5), for the columns of /proc/net/unix.
 """
 
+import contextlib
 import os
 from collections.abc import Set
 
 from opensvc_hb.linux.containers.node_engine import DOCKER_UNIT
 from opensvc_hb.linux.kernel_files import open_files, text_of
 from opensvc_hb.linux.managers.unit_groups import processes_of
-from opensvc_hb.linux.readings import shared
+from opensvc_hb.node.ownership import ACTION_TAG
 
+NO_ENGINE_OPTION = "--host=unix:///dev/null"  # with this, the program docker finds no daemon
 _SOCKET_PATHS = ("/run/docker.sock", "/var/run/docker.sock")
 _RUN_SIGN = "/run/docker/libnetwork"  # the node's dockerd makes this folder, and leaves it
 _LISTENING_FLAGS = "00010000"
 
+_served: list[tuple[str, str]] = []  # dockerd's descriptors of the socket when it was last seen, in /proc
 
-@shared
-def would_restart_docker(socket_path: str) -> bool:
-    """A docker that has not run since the boot is meant to start for its first client."""
-    if socket_path not in _SOCKET_PATHS or not os.access(_RUN_SIGN, os.F_OK):
+
+def would_undo_stop(socket_path: str = _SOCKET_PATHS[0]) -> bool:
+    """Tell whether this process must not connect now. A service's start or stop needs the engine, and may.
+
+    A docker that has not run since the boot is meant to start for its first client.
+    """
+    if socket_path not in _SOCKET_PATHS or ACTION_TAG in os.environ or _is_still_served():
         return False
-    listeners = _listeners()
-    if not listeners or any(_holds(process.pid, listeners) for process in processes_of(DOCKER_UNIT)):
+    listeners = _listeners() if os.access(_RUN_SIGN, os.F_OK) else set()
+    if not listeners:
         return False
-    return all(_holds(1, {listener}) for listener in listeners)  # a dockerd may also be started by hand
+    for process in processes_of(DOCKER_UNIT):
+        _served[:] = _held(process.pid, listeners)
+        if _served:
+            return False
+    return {name for _link, name in _held(1, listeners)} == listeners  # a dockerd may be started by hand
+
+
+def _is_still_served() -> bool:
+    """Each request asks, because a stop may begin between two of them. So this must be quick."""
+    with contextlib.suppress(OSError):
+        return any(os.readlink(link) == name for link, name in _served)  # noqa: PTH115  # it is no path
+    return False
 
 
 def _listeners() -> set[str]:
@@ -35,5 +52,5 @@ def _listeners() -> set[str]:
     return {f"socket:[{row[6]}]" for row in rows if row[3] == _LISTENING_FLAGS and row[7] in _SOCKET_PATHS}
 
 
-def _holds(pid: int, sockets: Set[str]) -> bool:
-    return any(name in sockets for _link, name in open_files(pid))
+def _held(pid: int, sockets: Set[str]) -> list[tuple[str, str]]:
+    return [(link, name) for link, name in open_files(pid) if name in sockets]

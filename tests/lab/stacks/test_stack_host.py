@@ -176,7 +176,7 @@ class Story(StackHost):
     def end_docker(self) -> None:
         """A stop of the engine is an order, and a switch needs no engine."""
         self.n1.run("systemctl start docker.socket; systemctl stop docker.service", LIMIT_S)
-        self.n1.wait(f"hbmgr events {SERVICE}", "is stopped by hand (docker daemon is not running)")
+        self.n1.wait(f"hbmgr events {SERVICE}", "is stopped by hand (docker daemon")
         assert self.n1.run("hbmgr check >/dev/null; pgrep -c dockerd; true", LIMIT_S).strip() == "0"
         self.n1.run("systemctl stop docker.socket", LIMIT_S)
         self.n1.run(f"hbmgr switch {SERVICE}", LIMIT_S)
