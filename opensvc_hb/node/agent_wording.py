@@ -60,6 +60,8 @@ class _Wording(NamedTuple):
             return []
         first, *rest = words
         is_svcmgr = first == "svcmgr" and rest[:1] == ["-s"]
+        if is_svcmgr and {"start", "--rid"} <= set(rest):  # our driver permits that where the service runs
+            rest = [word for word in rest if word != "--cluster"]
         if first.startswith(_LOG_FOLDER):
             first = f"{self.root.log}/{first.removeprefix(_LOG_FOLDER)}"
         elif is_svcmgr and self.agent.family is Family.V2:

@@ -396,7 +396,7 @@ def resource_alarms(name: str, svcname: str, status: ServiceStatus) -> Iterator[
         return
     for part in status.parts:
         if part.optional and part.is_down and part.group in ("app", "container") and not part.is_watched:
-            fix = command("svcmgr", "-s", svcname, "start", "--rid", part.rid)
+            fix = command("svcmgr", "-s", svcname, "--cluster", "start", "--rid", part.rid)
             yield Finding.of("optional-down", WARNING, fix, service=name, subject=part.rid)
 
 

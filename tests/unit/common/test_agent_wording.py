@@ -13,6 +13,8 @@ from tests.lab.agents.trees import make_tree
     [
         ("2.1", "svcmgr -s web --cluster stop", f"{CALLER_VARIABLE}=1 om web stop --local"),
         ("2.1", "svcmgr -s web start --rid fs", "om web start --local --rid fs"),
+        ("2.1", "svcmgr -s web --cluster start --rid app", "om web start --local --rid app"),
+        ("1.8", "svcmgr -s web --cluster start --rid app", "svcmgr -s web start --rid app"),
         ("2.1", "svcmgr -s web startstandby", "om web startstandby"),
         ("2.1", "svcmgr -s web thaw", "om web thaw --local"),
         ("2.1", "svcmgr -s web print status", "om web print status"),
