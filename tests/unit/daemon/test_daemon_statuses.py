@@ -1,4 +1,4 @@
-"""Status statuss: when each service is evaluated, and what is made of the answers."""
+"""The statuses: when each service is evaluated, and what is made of the answers."""
 
 import itertools
 import logging
