@@ -78,7 +78,7 @@ def begin(site: Site, setup: Setup, kind: Kind, count: int) -> None:
         _begin_ours(site, setup.timeout_s, kind, addresses)
     else:
         _begin_pacemaker(site, kind, addresses)
-    wait(lambda: running_count(site) == count, "n1 runs all services")
+    wait(lambda: running_count(site) == count, f"{setup.column} runs all services on n1")
 
 
 def running_count(site: Site) -> int:
@@ -103,6 +103,8 @@ def _begin_ours(site: Site, timeout_s: float, kind: Kind, addresses: dict[str, s
             write(node.system, f"/etc/opensvc/{name}.env", text)
     site.run_on_both("systemctl restart opensvc-hb")
     site.n1.run("until hbmgr on --all; do sleep 2; done", READY_LIMIT_S)
+    # n2 may have been the first to finish its probes.
+    site.n1.run("until hbmgr switch --all --to n1; do sleep 2; done", READY_LIMIT_S)
 
 
 def _begin_pacemaker(site: Site, kind: Kind, addresses: dict[str, str]) -> None:
