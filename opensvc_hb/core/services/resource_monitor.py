@@ -410,7 +410,8 @@ def _journal_new_rule(turn: Turn, instance: Instance, resource: Monitored, rule:
             facts = _change_facts(record, record.status, turn.now)
             turn.journal(instance.service, "monitor", message, rule=rule.id, facts=facts)
     elif rule.awaits_link or rule.verdict <= MonitorVerdict.STAY or rule.verdict is MonitorVerdict.LOOK:
-        _journal(turn, instance, resource, rule, message, "alarm" if rule.alarm else "monitor", record.status)
+        status = Status.UNKNOWN if rule.is_unseen else record.status  # what has never run has no outage
+        _journal(turn, instance, resource, rule, message, "alarm" if rule.alarm else "monitor", status)
     return instance
 
 

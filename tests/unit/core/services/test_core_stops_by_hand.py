@@ -104,3 +104,13 @@ def test_stop_of_a_program_that_keeps_failing_is_an_order():
     for _ in range(5):
         node.see(STOPPED, 30)
     assert node.verbs == []
+
+
+def test_section_that_was_added_and_has_never_run_has_no_outage():
+    node = node_with(Monitored("app#1", 2, must_be_seen_up=True))
+    node.see(DOWN)
+    node.see(DOWN, 10)
+    assert (node.verbs, [entry.facts.after for entry in node.journal if entry.rule == "M21"]) == (
+        [],
+        ["unknown"],
+    )
