@@ -30,8 +30,8 @@ def contents(folder: Path) -> dict[str, str]:
     return {str(path.relative_to(folder)): path.read_text(errors="replace") for path in files}
 
 
-def findings(pair: CopiedPair, node: str, *resources: ResourceStatus) -> list[tuple[str, str]]:
-    status = with_copies(ServiceStatus(resources), pair.loader(node).service("svc"))
+def findings(pair: CopiedPair, node: str, *resources: ResourceStatus, **fields) -> list[tuple[str, str]]:
+    status = with_copies(ServiceStatus(resources, **fields), pair.loader(node).service("svc"))
     found = list(copy_alarms("svc", "svc", status))
     assert all(finding.cause for finding in found)
     return [(finding.id, finding.variant) for finding in found]

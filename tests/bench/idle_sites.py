@@ -22,6 +22,7 @@ _START_DOCKER = f"""
 mkdir -p /var/lib/docker; mount -t tmpfs docker /var/lib/docker; systemctl start docker
 tar --create --dereference --mtime=@0 {PROGRAM} $(ldd {PROGRAM} | grep -o '/[^ ]*') | docker import - nap:1
 """
+START_LIMIT_S = 600.0  # Pacemaker starts few resources at a time
 _SERVICE = """\
 [DEFAULT]
 service_type = PRD
@@ -78,7 +79,7 @@ def begin(site: Site, setup: Setup, kind: Kind, count: int) -> None:
         _begin_ours(site, setup.timeout_s, kind, addresses)
     else:
         _begin_pacemaker(site, kind, addresses)
-    wait(lambda: running_count(site) == count, f"{setup.column} runs all services on n1")
+    wait(lambda: running_count(site) == count, f"{setup.column} runs all services on n1", START_LIMIT_S)
 
 
 def running_count(site: Site) -> int:

@@ -51,10 +51,10 @@ def write(system: CleanSystem, path: str, text: str, mode: int = 0o644) -> None:
     outside.chmod(mode)
 
 
-def wait(condition: Callable[[], object], what: str) -> None:
+def wait(condition: Callable[[], object], what: str, limit_s: float = READY_LIMIT_S) -> None:
     """Return when a condition holds."""
-    if not poll(condition, READY_LIMIT_S, pause_s=1.0):
-        raise LabError(f"not within {READY_LIMIT_S:g} s: {what}")
+    if not poll(condition, limit_s, pause_s=1.0):
+        raise LabError(f"not within {limit_s:g} s: {what}")
 
 
 class Server(SystemdNode):

@@ -3,6 +3,7 @@
 import pytest
 
 from opensvc_hb.agent.resource import Status
+from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.process import retried
 from opensvc_hb.node.state_file import StateFile
 from tests.unit.driver_loader import Recorder, alarms_of, context, converted, driver, module
@@ -47,7 +48,7 @@ def test_stop_ends_a_command_that_hangs_and_its_retries(tmp_path):
     finally:
         resource.stop()
     command_line = tmp_path.joinpath("/proc", (tmp_path / "pid").read_text().strip(), "cmdline")
-    wait_for(lambda: not retried.text_of(command_line), "the command has ended")
+    wait_for(lambda: not text_of(command_line), "the command has ended")
     assert (resource.held(), alarms_of(resource)) == ((), ())
 
 

@@ -1,5 +1,7 @@
 """What the status says of a service that has failed, and runs again."""
 
+import json
+
 import pytest
 
 from opensvc_hb.core.model.config import Monitored, Monitoring
@@ -50,7 +52,7 @@ class Cluster(WebCluster):
         evidence = evidence_of(self.world, node)
         for peer in evidence.reports:
             report = make_report(self._inputs(peer, later_s), Evidence())
-            evidence.reports[peer] = decode_report(peer, encode_report(report))
+            evidence.reports[peer] = decode_report(peer, json.loads(json.dumps(encode_report(report))))
         inputs = self._inputs(node, later_s)
         return status_document(inputs.state, {}, inputs.problems, inputs.now, evidence)
 
