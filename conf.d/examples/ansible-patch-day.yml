@@ -1,6 +1,6 @@
 # Upgrades and reboots one node after the other, while the other nodes run the services: docs/2-setup/install.md.
 #     ansible-playbook -i n1,n2 ansible-patch-day.yml
-# A node without upgrades is left alone. After a failure the node stays in standby, and the next run continues there.
+# A node without upgrades is skipped. After a failure the node stays in maintenance mode, and the next run continues there.
 - name: Patch one node after the other
   hosts: "{{ cluster_hosts | default('all') }}"
   become: true
@@ -59,7 +59,7 @@
             fail_msg: "{{ verdict.text }}: see hbmgr status, or add -e require_well=false"
           when: require_well | bool and not is_interrupted and inventory_hostname == ansible_play_hosts_all[0]
 
-        # If an operator has put the node in standby, that order stays.
+        # If an operator has put the node into maintenance mode, that order stays.
         - name: Move the services away
           ansible.builtin.command:
             argv: "{{ ['hbmgr', 'standby'] + ([] if standby is mapping else ['--reason', reason]) }}"

@@ -3,7 +3,7 @@
 groups:
   - name: opensvc-hb
     rules:
-      # The file is there when the daemon is not, and grows old.
+      # The file outlives the daemon, so its age shows a dead daemon.
       - alert: OpensvcHbSilent
         expr: time() - opensvc_hb_written_timestamp_seconds > 60
         for: 1m
@@ -33,7 +33,7 @@ groups:
           summary: "{{ $labels.instance }} has no metrics any more"
           description: "See whether that node is up. For a node that was removed, this alert ends after a day."
 
-      # The label `level` tells a fault (error, warning) from a doubt (unknown) and a person's order (chosen).
+      # The label `level` is a fault (error, warning), missing evidence (unknown) or a person's order (chosen).
       - alert: OpensvcHbNotWell
         expr: opensvc_hb_verdict{level!="well"} == 1
         for: 2m
@@ -55,7 +55,7 @@ groups:
           summary: "{{ $labels.service }} runs on none of {{ $labels.nodes }}"
           description: "On one of them: hbmgr status {{ $labels.service }}"
 
-      # What a daemon that has died wrote last does not count.
+      # The last metrics of a dead daemon do not count.
       - alert: OpensvcHbServiceTwice
         expr: >-
           sum by (service, nodes) (
@@ -78,7 +78,7 @@ groups:
           summary: "{{ $labels.instance }} has taken over services from another node"
           description: "On that node: hbmgr events SVC --explain"
 
-      # Each node counts the alarms of the whole cluster. What a daemon that has died wrote last does not count.
+      # Each node counts the alarms of the whole cluster. The last metrics of a dead daemon do not count.
       - alert: OpensvcHbAlarm
         expr: >-
           max by (nodes) (
