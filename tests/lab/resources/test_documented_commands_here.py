@@ -26,6 +26,7 @@ NEEDS_MORE = {
     r"hbmgr (import|migrate|compat)\b": "OpenHA: test_openha_migration.py",
     r"svcmgr -s \w+ docker\b|.* registry,workers\b": "docker engines: test_openha_docker_page.py",
     r".* --rid container#": "compose stacks: tests/lab/stacks",
+    r".* registry\.opensvc\.com": "running services of an OpenSVC agent: real_agent_adoption.py",
     r"hbmgr agent .|svcmgr -s SVC start$": "an OpenSVC agent: test_installed_agent.py",
     r"hbmgr (fence (test|describe)|replica)\b": "a device, DRBD: test_fence_agents.py, tests/vm",
     r"hbmgr (simulate|web\b|events --follow|status --watch)": "time: tests/sim, test_hbmgr_web.py",
