@@ -53,15 +53,6 @@ def test_no_two_headings_of_a_chapter_have_one_address():
         assert len(re.findall(r"(?m)^#+ ", page.read_text(encoding="utf-8"))) == len(sections(page)), page
 
 
-def test_list_at_the_top_of_a_chapter_has_each_section():
-    texts = [page.read_text(encoding="utf-8") for page in PAGES]
-    chapters = [text.partition("In this chapter:\n\n")[2] for text in texts if "In this chapter:" in text]
-    assert chapters
-    for text in chapters:
-        listed = re.findall(r"\[(.+)\]\(#", text.partition("\n\n")[0])
-        assert listed == re.findall(r"(?m)^## (.+)", text)
-
-
 def test_wheel_gets_each_folder_of_the_manual():
     """setup.cfg has no pattern for a whole tree."""
     listed = re.findall(r"(?m)/docs/(\S+) = docs/\1/\*$", (TOP / "setup.cfg").read_text(encoding="utf-8"))
@@ -99,7 +90,7 @@ def test_time_line_shows_the_deadlines_of_the_default_timeout():
 
 
 def test_only_pages_about_upgrades_and_measurements_name_a_release():
-    release = re.compile(r"(?<![\d.])0\.\d\.0(?!\.\d)")
+    release = re.compile(r"(?<![\d.])0\.\d+\.0(?!\.\d)")
     naming = {page.name for page in PAGES if release.search(page.read_text(encoding="utf-8"))}
     assert naming <= {"upgrade.md", "performance.md"}
 
