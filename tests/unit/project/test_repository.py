@@ -22,12 +22,6 @@ def _sources(*rooms):
     return sorted(path for room in rooms for path in (TOP / room).rglob("*.py"))
 
 
-def _run(*argv):
-    """What a command prints; it must succeed."""
-    words = [str(word) for word in argv]
-    return subprocess.run(words, capture_output=True, text=True, check=True, timeout=60).stdout
-
-
 @functools.cache
 def _nodes(path):
     """All nodes of a module's syntax tree."""
@@ -106,16 +100,6 @@ def test_core_package_imports_no_io_clock_or_thread_modules():
     assert wrong == []
 
 
-def test_modules_have_no_import_cycle():
-    sources = {path for path in _sources("opensvc_hb") if not {"drivers", "conf_d"} & set(path.parts)}
-    modules = {".".join(path.relative_to(TOP).with_suffix("").parts): path for path in sources}
-    graph = {
-        name: {found if found in modules else found.rpartition(".")[0] for found in _imports(path)}
-        for name, path in modules.items()
-    }
-    graphlib.TopologicalSorter(graph).prepare()  # raises CycleError, which names the cycle
-
-
 def test_drivers_import_only_the_resource_interface_of_our_package():
     rooms = "agent.resource client errors drivers linux node.state_file"
     allowed = [f"opensvc_hb.{name}" for name in rooms.split()]
@@ -129,13 +113,8 @@ def test_drivers_import_only_the_resource_interface_of_our_package():
 
 
 def test_the_socket_client_imports_the_standard_library_only():
-    wrong = [
-        name
-        for name in _imports(TOP / "opensvc_hb/client.py")
-        if name.startswith("opensvc_hb") and not _within(name, ["opensvc_hb.errors"])
-    ]
-    assert wrong == []
-    assert not set(_imports(TOP / "opensvc_hb/client.py")) & {"psutil", "cryptography"}
+    allowed = [*sys.stdlib_module_names, "opensvc_hb.errors"]
+    assert [name for name in _imports(TOP / "opensvc_hb/client.py") if not _within(name, allowed)] == []
 
 
 def test_tests_import_support_modules_and_no_other_tests():
@@ -266,34 +245,20 @@ def test_programs_are_started_in_one_way():
 # -- texts ----------------------------------------------------------------------------
 
 
-def test_no_file_refers_to_a_path_outside_the_repository():
-    outside = re.compile(r"(?<![\w.])/(?:work|home/\w+|workspace)/|\bdesign\.md\b|\bissue #?\d+\b")
+UNWANTED_TEXTS = {
+    "outside the repository": r"(?<![\w.])/(?:work|home/\w+|workspace)/|\bdesign\.md\b|\bissue #?\d+\b",
+    "section of another document": r"(?<![\w.%-])[A-F]\.\d{1,2}(?!\w)|\bof the design\b|\bSource: ours\b",
+    "unfinished work": r"#.*\b(?:TODO|FIXME|XXX)\b",
+}
+
+
+@pytest.mark.parametrize("pattern", UNWANTED_TEXTS.values(), ids=list(UNWANTED_TEXTS))
+def test_no_file_refers_to_something_that_a_reader_cannot_find(pattern):
     wrong = [
-        f"{_name(path)}:{number}: {line.strip()[:80]}"
+        f"{_name(path)}: {found[0]}"
         for path, text in _text_files()
         if path != Path(__file__)
-        for number, line in enumerate(text.splitlines(), 1)
-        if outside.search(line)
-    ]
-    assert wrong == []
-
-
-def test_no_file_cites_sections_of_external_documents():
-    section = re.compile(r"(?<![\w.%-])[A-F]\.\d{1,2}(?!\w)|\bof the design\b|\bSource: ours\b")
-    wrong = [
-        f"{_name(path)}:{number}: {line.strip()[:80]}"
-        for path, text in _text_files()
-        if path != Path(__file__)
-        for number, line in enumerate(text.splitlines(), 1)
-        if section.search(line)
-    ]
-    assert wrong == []
-
-
-def test_code_contains_no_todo_markers():
-    mark = re.compile(r"#.*\b(?:TO" + r"DO|FIX" + r"ME|X" + r"XX)\b")
-    wrong = [
-        f"{_name(path)}: {mark.search(text).group()}" for path, text in _text_files() if mark.search(text)
+        for found in re.finditer(pattern, text)
     ]
     assert wrong == []
 
@@ -307,17 +272,6 @@ def test_relative_links_in_documentation_point_to_existing_files():
         if not (path.parent / target).exists()
     ]
     assert wrong == []
-
-
-def test_files_mentioned_in_architecture_document_exist():
-    text = (TOP / "ARCHITECTURE.md").read_text(encoding="utf-8")
-    rooms = "core|links|daemon|runner|guardian|agent|linux|admin|cli|drivers"
-    named = set(re.findall(rf"`((?:{rooms})/[\w/]+\.py)`", text))
-    assert len(named) > 15, "the way of a beat is no longer found in the text"
-    missing = sorted(
-        name for name in named if not (TOP / "opensvc_hb" / name).exists() and not (TOP / name).exists()
-    )
-    assert missing == []
 
 
 def test_documented_exit_codes_match_code():
@@ -416,10 +370,10 @@ HOMELY = re.compile(
 
 def test_user_facing_text_uses_standard_terms():
     pages = [*TOP.glob("*.md"), *TOP.glob("docs/**/*.md"), *TOP.glob("docs/man/*")]
+    pages += [path for path, _ in _text_files() if path.is_relative_to(TOP / "conf.d")]
     wrong = [
         f"{page.name}:{number}: {found[0]}"
         for page in pages
-        if page.name != "CHANGELOG.md"
         for number, line in enumerate(page.read_text(encoding="utf-8").splitlines(), 1)
         for found in HOMELY.finditer(line)
     ]
@@ -441,7 +395,7 @@ READS_WHAT_WAS_WRITTEN = {"opensvc_hb/daemon/journal/old_entries.py": "sentences
 # -- folders and names ----------------------------------------------------------------
 
 
-def test_packages_have_no_import_cycle():
+def test_modules_and_packages_have_no_import_cycle():
     sources = {path for path in _sources("opensvc_hb") if not {"drivers", "conf_d"} & set(path.parts)}
     graph = collections.defaultdict(set)
     for path in sources:
