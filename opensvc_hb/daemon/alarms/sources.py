@@ -8,6 +8,7 @@ from opensvc_hb.node.finding.record import WARNING, Finding, command
 _SHOW_LOG = command("journalctl", "-u", "opensvc-hb", "-n", "50")
 SOURCE_EFFECTS = {
     "agent-screens": "the installed agent shows old statuses, and its failure is not noticed",
+    "arrived-copies": "the replication lag is updated only at the next periodic check",
     "catch-up": "a node that was offline does not get the files that it has missed",
     "clients": "waiting clients may not learn of a move",
     "comparison": "this node is not checked or compared",
