@@ -57,7 +57,7 @@ def test_heartbeat_carries_modification_times_of_service_files(times):
     assert TableDecoder().decode(TableEncoder().encode(table)) == (table, ())
 
 
-@pytest.mark.parametrize(("services", "datagrams_max"), [(2, 1), (90, 1), (1000, 9)])
+@pytest.mark.parametrize(("services", "datagrams_max"), [(2, 1), (99, 1), (1000, 9)])
 def test_states_of_thousand_services_fit_in_few_datagrams(record_property, services, datagrams_max):
     beat = make_beat(services=services)
     datagrams = make_sealer().seal(beat, with_table=True)
