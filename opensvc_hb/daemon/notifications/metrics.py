@@ -8,7 +8,9 @@ Each node tells of its own instances only, so that sums over the nodes of a clus
 """
 
 import math
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping
+from types import MappingProxyType
+from typing import NamedTuple
 
 from opensvc_hb import __version__
 from opensvc_hb.node.finding.encoding import decode_status
@@ -18,8 +20,16 @@ from opensvc_hb.node.status_types import UP, LinkStatus, NodeStatus, ServiceStat
 
 FILE_NAME = "opensvc_hb.prom"
 
-MetricSamples = Sequence[tuple[Mapping[str, object], float]]  # labels and a value
 
+class _Sample(NamedTuple):
+    """One line of the output."""
+
+    metric: str
+    value: float
+    labels: Mapping[str, object] = MappingProxyType({})
+
+
+# In the order of the output.
 _METRIC_HELP = {
     "up": "Whether the daemon answered when this was written.",
     "info": "The node and the version of its program.",
@@ -42,12 +52,12 @@ _METRIC_HELP = {
     "link_errors_total": "Errors of the interface or the disk.",
     "service_running": "Whether the service runs on this node.",
     "service_wanted": "Whether it is to run, here or on another node.",
+    "service_relation_holds": "Whether a relation to another service holds.",
     "service_state": "The state of the service on this node.",
     "service_on_first_node": "Whether a service that runs on this node has this node first in its list.",
     "service_move": "The rule by which a service that runs on this node is about to move, or stays.",
-    "copy_age_seconds": "Replication lag of a service's data on a standby node; +Inf without a copy.",
     "check_passes": "Whether a check of the service passes on this node.",
-    "service_relation_holds": "Whether a relation to another service holds.",
+    "copy_age_seconds": "Replication lag of a service's data on a standby node; +Inf without a copy.",
     "notifications_total": "Events for the command of notify, by what became of them, "
     "since the daemon began.",
 }
@@ -55,125 +65,97 @@ _METRIC_HELP = {
 
 def metrics_text(status: NodeStatus, now_s: float) -> str:
     """Return all metrics of a status; `now_s` is in seconds since 1970, as Prometheus counts them."""
-    peers = status["peers"]
-    lease = status["lease"]
-    standby_nodes = status.get("standby", ())
-    notify_stats: Mapping[str, object] = status.get("notify") or {}
-    ages = {name: peer["last_beat_age_s"] for name, peer in peers.items()}
-    beat_ages = [({"peer": peer}, age) for peer, age in ages.items() if age is not None]
-    return _render_metrics(
-        {
-            "up": [({}, 1)],
-            "info": [({"node": status["node"], "version": __version__}, 1)],
-            "written_timestamp_seconds": [({}, round(now_s, 3))],
-            "started_timestamp_seconds": [({}, round(now_s - status["running_for_s"], 3))],
-            "alarms": [({}, len(status["alarms"]))],
-            **_verdict_samples(status),
-            "takeovers_total": [({}, status.get("takeovers", 0))],
-            "node_standby": [({"node": name}, name in standby_nodes) for name in (status["node"], *peers)],
-            "peer_alive": [({"peer": name}, peer["liveness"] == "alive") for name, peer in peers.items()],
-            "peer_last_beat_age_seconds": beat_ages,
-            "lease_left_seconds": [({}, lease["left_s"])] if lease and lease["left_s"] is not None else [],
-            **_link_samples(status["links"]),
-            **_service_samples(status["node"], status["services"]),
-            "notifications_total": [
-                ({"result": result}, count)
-                for result, count in notify_stats.items()
-                if isinstance(count, int)
-            ],
-        }
-    )
+    samples = list(_node_samples(status, now_s))
+    samples += _verdict_samples(status)
+    for link in status["links"]:
+        samples += _link_samples(link)
+    for name, service in status["services"].items():
+        samples += _service_samples(status["node"], name, service)
+    return _render_metrics(samples)
 
 
 def daemon_down_metrics() -> str:
-    """Return the metrics for a daemon that does not answer."""
-    return _render_metrics({"up": [({}, 0)]})
+    return _render_metrics([_Sample("up", 0)])
 
 
-def _verdict_samples(status: NodeStatus) -> dict[str, MetricSamples]:
+def _node_samples(status: NodeStatus, now_s: float) -> Iterator[_Sample]:
+    yield _Sample("up", 1)
+    yield _Sample("info", 1, {"node": status["node"], "version": __version__})
+    yield _Sample("written_timestamp_seconds", round(now_s, 3))
+    yield _Sample("started_timestamp_seconds", round(now_s - status["running_for_s"], 3))
+    yield _Sample("alarms", len(status["alarms"]))
+    yield _Sample("takeovers_total", status.get("takeovers", 0))
+    for name in (status["node"], *status["peers"]):
+        yield _Sample("node_standby", name in status.get("standby", ()), {"node": name})
+    for name, peer in status["peers"].items():
+        yield _Sample("peer_alive", peer["liveness"] == "alive", {"peer": name})
+        if peer["last_beat_age_s"] is not None:
+            yield _Sample("peer_last_beat_age_seconds", peer["last_beat_age_s"], {"peer": name})
+    if status["lease"] and status["lease"]["left_s"] is not None:
+        yield _Sample("lease_left_seconds", status["lease"]["left_s"])
+    for result, count in (status.get("notify") or {}).items():
+        if isinstance(count, int):
+            yield _Sample("notifications_total", count, {"result": result})
+
+
+def _verdict_samples(status: NodeStatus) -> Iterator[_Sample]:
+    alarm_count = count_alarms(list(map(decode_status, findings_of(status))))
+    nodes = " ".join(sorted((status["node"], *status["peers"])))
+    yield _Sample("cluster_alarms", alarm_count, {"nodes": nodes})
     present_level = verdict_of(status)["level"]
     severities = [finding["severity"] for finding in findings_of(status)]
-    protections = []
-    answers = []
-    for name, service in status["services"].items():
-        protections.append(({"service": name, "protection": service.get("protection", "unknown")}, 1))
-        for node, readiness in service.get("readiness", {}).items():
-            answers.append(({"service": name, "node": node}, readiness["answer"] == "ready"))
-    nodes = " ".join(sorted((status["node"], *status["peers"])))
-    return {
-        "cluster_alarms": [({"nodes": nodes}, count_alarms(list(map(decode_status, findings_of(status)))))],
-        "verdict": [({"level": level}, level == present_level) for level in LEVELS],
-        "findings": [({"severity": level}, severities.count(level)) for level in LEVELS if level != WELL],
-        "service_protection": protections,
-        "service_ready": answers,
-    }
+    for level in LEVELS:
+        yield _Sample("verdict", level == present_level, {"level": level})
+        if level != WELL:
+            yield _Sample("findings", severities.count(level), {"severity": level})
 
 
-def _link_samples(links: Iterable[LinkStatus]) -> dict[str, MetricSamples]:
-    labelled_rows = [
-        ({"link": link["id"], "type": link["type"], "role": link["role"], "from": link["node"]}, link)
-        for link in links
-    ]
-    rejections = []
-    for labels, link in labelled_rows:
-        for reason, count in sorted(link["rejected"].items()):
-            rejections.append(({**labels, "reason": reason}, count))
-    return {
-        "link_up": [(labels, link["status"] == "UP") for labels, link in labelled_rows],
-        "link_beats_total": [(labels, link["sent"] + link["received"]) for labels, link in labelled_rows],
-        "link_rejected_total": rejections,
-        "link_errors_total": [(labels, link["errors"]) for labels, link in labelled_rows],
-    }
+def _link_samples(link: LinkStatus) -> Iterator[_Sample]:
+    labels = {"link": link["id"], "type": link["type"], "role": link["role"], "from": link["node"]}
+    yield _Sample("link_up", link["status"] == "UP", labels)
+    yield _Sample("link_beats_total", link["sent"] + link["received"], labels)
+    yield _Sample("link_errors_total", link["errors"], labels)
+    for reason, count in sorted(link["rejected"].items()):
+        yield _Sample("link_rejected_total", count, {**labels, "reason": reason})
 
 
-def _service_samples(node: str, services: Mapping[str, ServiceStatus]) -> dict[str, MetricSamples]:
-    running = []
-    wanted = []
-    relations = []
-    states = []
-    on_first_node = []
-    moves = []
-    checks = []
-    copy_ages = []
-    for name, service in services.items():
-        labels = {"service": name, "nodes": " ".join(service["nodes"])}
-        state = service["instances"][node]["state"]
-        target = service["wish"]
-        is_wanted = state != "FROZEN_STOP" if target is None else target["word"] == "on"
-        running.append((labels, state in UP))
-        wanted.append((labels, is_wanted))
-        states.append(({**labels, "state": state}, 1))
-        for relation in service.get("relations", ()):
-            relation_labels = {"service": name, "keyword": relation["keyword"], "other": relation["service"]}
-            relations.append((relation_labels, relation["holds"]))
-        if node in runs_on(service):
-            on_first_node.append(({"service": name}, node == service["nodes"][0]))
-        move = service.get("placement")
-        if move and move["id"]:
-            moves.append(({"service": name, "rule": move["id"]}, 1))
-        for rid, result in service.get("checks", {}).items():
-            checks.append(({"service": name, "check": rid}, result == "up"))
-        for spare, age_s in service.get("copy_age_s", {}).items():
-            copy_ages.append(({"service": name, "node": spare}, math.inf if age_s is None else age_s))
-    return {
-        "service_running": running,
-        "service_wanted": wanted,
-        "service_relation_holds": relations,
-        "service_state": states,
-        "service_on_first_node": on_first_node,
-        "service_move": moves,
-        "check_passes": checks,
-        "copy_age_seconds": copy_ages,
-    }
+def _service_samples(node: str, name: str, service: ServiceStatus) -> Iterator[_Sample]:
+    labels = {"service": name, "nodes": " ".join(service["nodes"])}
+    state = service["instances"][node]["state"]
+    target = service["wish"]
+    is_wanted = state != "FROZEN_STOP" if target is None else target["word"] == "on"
+    yield _Sample("service_running", state in UP, labels)
+    yield _Sample("service_wanted", is_wanted, labels)
+    yield _Sample("service_state", 1, {**labels, "state": state})
+    protection = service.get("protection", "unknown")
+    yield _Sample("service_protection", 1, {"service": name, "protection": protection})
+    for spare, readiness in service.get("readiness", {}).items():
+        yield _Sample("service_ready", readiness["answer"] == "ready", {"service": name, "node": spare})
+    for relation in service.get("relations", ()):
+        relation_labels = {"service": name, "keyword": relation["keyword"], "other": relation["service"]}
+        yield _Sample("service_relation_holds", relation["holds"], relation_labels)
+    if node in runs_on(service):
+        yield _Sample("service_on_first_node", node == service["nodes"][0], {"service": name})
+    move = service.get("placement")
+    if move and move["id"]:
+        yield _Sample("service_move", 1, {"service": name, "rule": move["id"]})
+    for rid, result in service.get("checks", {}).items():
+        yield _Sample("check_passes", result == "up", {"service": name, "check": rid})
+    for spare, age_s in service.get("copy_age_s", {}).items():
+        lag_s = math.inf if age_s is None else age_s
+        yield _Sample("copy_age_seconds", lag_s, {"service": name, "node": spare})
 
 
-def _render_metrics(metrics: Mapping[str, MetricSamples]) -> str:
+def _render_metrics(samples: Iterable[_Sample]) -> str:
+    lines_by_metric: dict[str, list[str]] = {name: [] for name in _METRIC_HELP}
+    for name, value, labels in samples:
+        lines_by_metric[name].append(f"opensvc_hb_{name}{_labels_str(labels)} {_number(value)}")
     lines = []
-    for name, samples in metrics.items():
-        if samples:
+    for name, sample_lines in lines_by_metric.items():
+        if sample_lines:
             kind = "counter" if name.endswith("_total") else "gauge"
             lines += [f"# HELP opensvc_hb_{name} {_METRIC_HELP[name]}", f"# TYPE opensvc_hb_{name} {kind}"]
-            lines += [f"opensvc_hb_{name}{_labels_str(labels)} {_number(value)}" for labels, value in samples]
+            lines += sample_lines
     return "\n".join(lines) + "\n"
 
 
