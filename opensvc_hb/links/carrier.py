@@ -1,4 +1,4 @@
-"""Defines a link type: it carries sealed datagrams (`Carrier`), or keeps a slot (`SlotCarrier`).
+"""Defines a link type: it carries sealed datagrams (`network/datagram.py`), or keeps a slot (`SlotCarrier`).
 
 Its few methods open, read, write and close. A carrier knows nothing of the contents. It raises `OSError` with
 a text for people; the loops report it, close the carrier, and open it again later.
@@ -85,34 +85,6 @@ class LinkEnd(ABC):
     @abstractmethod
     def close(self) -> None:
         """Release all resources; may be called at any time, and more than once."""
-
-
-class Carrier(LinkEnd):
-    """An end that carries datagrams."""
-
-    backlog_max = 1  # the most datagrams that can be waiting, so this many reads fetch all of them
-
-    refresh_every_s: float | None = None  # how often a listener calls `refresh`; None for never
-
-    @abstractmethod
-    def read(self) -> Received | None:
-        """Return the next datagram, None if there is none; raises OSError."""
-
-    @abstractmethod
-    def write(self, datagram: bytes) -> None:
-        """Send one datagram; raises OSError if it was certainly not sent."""
-
-    @abstractmethod
-    def fileno(self) -> int | None:
-        """Return the descriptor that becomes readable, None when the carrier is closed."""
-
-    def set_filter(self, dropped_kinds: ForeignKind | None) -> int:
-        """Drop junk and these kinds of datagrams from now on, if the carrier can do so at no cost."""
-        # None removes the filter. Returns how many datagrams were dropped since the previous call.
-        return 0
-
-    def refresh(self) -> None:
-        """Check that we still listen in the right place; raises OSError if the carrier must be reopened."""
 
 
 class SlotCarrier(LinkEnd):

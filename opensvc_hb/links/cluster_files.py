@@ -145,11 +145,6 @@ def _first_slot_id(node: str, links: Sequence[Link]) -> str:
     return slot_ids[0] if slot_ids and slot_ids[0] != min(slot_ids) else ""
 
 
-def slots_overlap(link_a: Link, link_b: Link) -> bool:
-    """Tell whether two disk links of one device would write the same blocks, in any format."""
-    return abs(int(link_a.address) - int(link_b.address)) < SLOT_BLOCKS
-
-
 def _read_lines(path: Path, errors: list[ConfigurationError]) -> Iterator[_ParsedLine]:
     """Yield the non-empty lines, split into columns; unreadable lines are added to `errors`."""
     try:
@@ -346,10 +341,11 @@ def _conflict_errors(path: str, links: Sequence[Link]) -> list[ConfigurationErro
     link_by_key: dict[str, Link] = {}
     for link in links:
         if link.type.is_disk:
-            slot_index = int(link.address) // SLOT_BLOCKS
+            start = int(link.address)
+            slot_index = start // SLOT_BLOCKS
             # a bucket is one slot long, so overlapping slots begin in the same bucket or in adjacent ones
             nearby = [link_by_slot.get((link.device, slot_index + step)) for step in (-1, 0, 1)]
-            overlaps = [prior for prior in nearby if prior is not None and slots_overlap(link, prior)]
+            overlaps = [prior for prior in nearby if prior and abs(start - int(prior.address)) < SLOT_BLOCKS]
             if overlaps:
                 errors.append(overlap_error(path, link, min(overlaps, key=lambda prior: prior.line)))
             link_by_slot.setdefault((link.device, slot_index), link)

@@ -14,11 +14,12 @@ from functools import partial
 from opensvc_hb.core.model.config import Config, Link, LinkType, Protocol
 from opensvc_hb.core.model.messages import Beat
 from opensvc_hb.core.model.replace import replace
-from opensvc_hb.links.carrier import NATIVE_FORMAT, Carrier, CarrierFormat, PreparedSlot, SlotCarrier
+from opensvc_hb.links.carrier import NATIVE_FORMAT, CarrierFormat, PreparedSlot, SlotCarrier
 from opensvc_hb.links.disk.carrier import DiskCarrier
 from opensvc_hb.links.disk.dio import DioCarrier
 from opensvc_hb.links.etcd.credentials import NO_ACCESS, Access
 from opensvc_hb.links.etcd.identity import EtcdIdentities
+from opensvc_hb.links.network.datagram import DatagramCarrier
 from opensvc_hb.links.network.multicast import MulticastCarrier
 from opensvc_hb.links.network.unicast import UnicastCarrier
 from opensvc_hb.links.openha.host import Host, this_host
@@ -44,7 +45,7 @@ from opensvc_hb.linux.storage.disk_file import DiskFile
 
 __all__ = ["CARRIERS", "CarrierFactory", "LinkCounters", "Links"]
 
-CarrierFactory = Callable[[Link, bytes, CarrierFormat], Carrier | SlotCarrier]
+CarrierFactory = Callable[[Link, bytes, CarrierFormat], DatagramCarrier | SlotCarrier]
 
 
 def etcd_carriers(
@@ -142,7 +143,7 @@ class Links:
         make_thread = make_sender if link.node == context.node else make_listener
         return make_thread(link, self._make_carrier(link), context)
 
-    def _make_carrier(self, link: Link) -> Carrier | SlotCarrier:
+    def _make_carrier(self, link: Link) -> DatagramCarrier | SlotCarrier:
         context = self._context
         wire_format = carrier_format(link, context.protocol, context.links)
         return self._carrier_factories[link.type](link, context.keyring.cluster_tag, wire_format)

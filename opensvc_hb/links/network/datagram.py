@@ -1,6 +1,5 @@
 """What the two network carriers share: one UDP socket, never blocking.
 
-Answers: how are datagrams read and written, and is the interface still the one we opened?
 `multicast` and `unicast` say only how their sockets are made.
 
 Runs in: the thread of one link.
@@ -19,7 +18,14 @@ from collections.abc import Sequence
 from opensvc_hb.core.lease.arrival import BACKDATE_MAX_S
 from opensvc_hb.core.model.config import Link
 from opensvc_hb.core.model.messages import link_tag
-from opensvc_hb.links.carrier import NATIVE_FORMAT, Carrier, CarrierFormat, ForeignKind, LinkRole, Received
+from opensvc_hb.links.carrier import (
+    NATIVE_FORMAT,
+    CarrierFormat,
+    ForeignKind,
+    LinkEnd,
+    LinkRole,
+    Received,
+)
 from opensvc_hb.links.network import socket_filter
 
 LOG = logging.getLogger("opensvc_hb.links")
@@ -57,7 +63,7 @@ def datagram_age_s(ancillary: Sequence[tuple[int, int, bytes]], wall_now_s: floa
 SocketAddress = tuple[str, int] | tuple[str, int, int, int]
 
 
-class SocketCarrier(Carrier):
+class SocketCarrier(LinkEnd):
     """A carrier that has one socket while it is open."""
 
     _socket: socket.socket | None = None
@@ -83,6 +89,7 @@ class DatagramCarrier(SocketCarrier):
         super().__init__(link, cluster_tag, wire_format)
         self._interface_index = 0
         self._drop_count = 0
+        self.backlog_max = 1  # the most datagrams that can be waiting, so this many reads fetch all of them
         self.is_ipv6 = ipaddress.ip_address(link.address).version == 6
         self.refresh_every_s = min(REFRESH_MAX_S, max(REFRESH_MIN_S, REFRESH_TIMEOUT_SHARE * link.timeout_s))
 
@@ -128,7 +135,8 @@ class DatagramCarrier(SocketCarrier):
         return Received(datagram, age_s=datagram_age_s(ancillary, time.time()))
 
     def set_filter(self, dropped_kinds: ForeignKind | None) -> int:
-        """Attach a kernel filter that drops these datagrams; if that fails, they are read as before."""
+        """Have the kernel drop junk and these datagrams; if that fails, they are read as before."""
+        # None removes the filter, and returns how many datagrams were dropped since the previous call.
         sock = self._socket
         if sock is None:
             return 0

@@ -44,7 +44,6 @@ class MulticastCarrier(DatagramCarrier):
     def set_up_listener(self, sock: socket.socket, interface_index: int) -> None:
         """Bind to the group and join it on the interface."""
         # Rejoining the group loses datagrams for a moment, so each link rejoins at a different time.
-        assert self.refresh_every_s is not None, "set by the constructor"
         self._refresh_count = link_tag(self.link.id) % int(REFRESH_MAX_S / self.refresh_every_s)
         self.bind_to_device(sock)
         if not self.is_ipv6:
@@ -72,7 +71,6 @@ class MulticastCarrier(DatagramCarrier):
         """Check that the interface still exists; once a minute, leave the group and join it again."""
         super().refresh()
         self._refresh_count += 1
-        assert self.refresh_every_s is not None, "set by the constructor"
         if self._socket is not None and self._refresh_count * self.refresh_every_s >= REFRESH_MAX_S:
             self._refresh_count = 0
             self._set_membership(self._socket, is_member=False)

@@ -70,10 +70,6 @@ class PacketCarrier(SocketCarrier):
         ip_header_bytes = _IPV6_HEADER_BYTES if self._multicast_carrier.is_ipv6 else 4 * (packet[0] & 0x0F)
         return Received(packet[ip_header_bytes + _UDP_HEADER_BYTES :])
 
-    def write(self, datagram: bytes) -> None:
-        """Raise AssertionError: this carrier only listens."""
-        raise AssertionError("it only listens")
-
     def close(self) -> None:
         """Leave the group, and stop listening."""
         self._multicast_carrier.close()

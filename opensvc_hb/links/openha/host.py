@@ -3,22 +3,16 @@
 The hostid may need a slow name server, so a thread of its own finds it; until then beats say 0, as C's do.
 Receivers never use it.
 
-Source: glibc's gethostid: /etc/hostid, else the host's IPv4 address with its halves swapped.
+Source: gethostid(3), which OpenHA calls too.
 """
 
 import os
-import socket
-import sys
 import threading
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
-from pathlib import Path
 
-from opensvc_hb.linux.kernel_files import bytes_of
-
-HOSTID_FILE = Path("/etc/hostid")
-_HOSTID_BYTES = 4
+from opensvc_hb.linux.libc import libc
 
 
 @dataclass(eq=False)
@@ -50,17 +44,4 @@ def this_host(node: str) -> Host:
     # `node` is in lower case, but OpenHA compares names exactly, so the system's own spelling is sent.
     uname_nodename = os.uname().nodename
     name = uname_nodename if uname_nodename.lower() == node else node
-    return Host(name, os.getpid(), lambda: hostid(name))
-
-
-def hostid(name: str, path: Path = HOSTID_FILE, resolve: Callable[[str], str] = socket.gethostbyname) -> int:
-    """Return what glibc's gethostid() would, as an unsigned 32-bit number; 0 if it is unknown."""
-    # `path`: the file that `sethostid` writes; it need not exist.
-    hostid_bytes = bytes_of(path)[:_HOSTID_BYTES]
-    if len(hostid_bytes) == _HOSTID_BYTES:
-        return int.from_bytes(hostid_bytes, sys.byteorder)
-    try:
-        address = int.from_bytes(socket.inet_aton(resolve(name)), "little")
-    except (OSError, UnicodeError):
-        return 0
-    return (address << 16 | address >> 16) & 0xFFFFFFFF
+    return Host(name, os.getpid(), lambda: libc().gethostid() & 0xFFFFFFFF)

@@ -6,9 +6,9 @@ is up.
 Runs in: the thread of one link, except `LinkCounters`, which everybody may read.
 """
 
+import contextlib
 import errno
 import logging
-import os
 import threading
 from abc import ABC, abstractmethod
 from collections import Counter
@@ -48,7 +48,6 @@ class LinkCounters:
     errors: int = 0  # how often opening, reading or writing the link has failed
     failing: bool = False  # whether the link is failing now
     last_error: str = ""  # the last failure's reason, also after it is over; "" for none
-    last_rejection: str = ""  # why the last datagram was rejected; "" for none
     last_at: float | None = None  # clock seconds of the last beat sent or accepted; None for none yet
     note: str = ""  # a remark on the link's present state, for the status; "" for none
     key_id: int = 0  # the ID of the key that encrypted the last accepted heartbeat; 0 if none yet
@@ -60,10 +59,7 @@ class LinkCounters:
 
 
 class LinkThread(ABC):
-    """The thread of one link: its name, its counters, and how it fails and recovers.
-
-    Runs in: the link's thread, except `start`, `stop`, `join` and reading `counters`.
-    """
+    """Runs in: the link's thread, except `start`, `stop`, `join` and reading `counters`."""
 
     def __init__(self, carrier: LinkEnd, role: LinkRole, put: PutEvent, clock: Clock) -> None:
         link = carrier.link
@@ -191,7 +187,5 @@ def error_text(error: OSError) -> str:
 
 def _name_kernel_thread(thread_name: str) -> None:
     """Name the thread for `top` and `ps`, with at most 15 bytes; without /proc it stays unnamed."""
-    try:
-        Path(f"/proc/self/task/{threading.get_native_id()}/comm").write_bytes(thread_name.encode()[:15])
-    except OSError as error:
-        LOG.debug("thread %d of process %d not named: %s", threading.get_native_id(), os.getpid(), error)
+    with contextlib.suppress(OSError):
+        Path("/proc/thread-self/comm").write_bytes(thread_name.encode()[:15])

@@ -8,7 +8,7 @@ from collections.abc import Callable
 
 from opensvc_hb.core.model.link_events import REFUSAL_EVENTS_PER_TIMEOUT
 from opensvc_hb.core.model.messages import Beat
-from opensvc_hb.links.carrier import Carrier
+from opensvc_hb.links.network.datagram import DatagramCarrier
 from opensvc_hb.links.network.flood import FloodGate
 from opensvc_hb.links.threads.base import Clock, PutEvent
 from opensvc_hb.links.threads.listener import Listener, Reader
@@ -18,13 +18,11 @@ from opensvc_hb.linux.wakeup import poll_one
 # Under a flood, the thread checks for drain and stop requests after this many datagrams.
 READS_PER_BATCH = 256
 
-POLL_MAX_S = 60.0  # an idle listener checks this often whether its thread should stop
-
 
 class DatagramListener(Listener):
     """Listens for datagrams."""
 
-    def __init__(self, carrier: Carrier, reader: Reader, put: PutEvent, clock: Clock) -> None:
+    def __init__(self, carrier: DatagramCarrier, reader: Reader, put: PutEvent, clock: Clock) -> None:
         super().__init__(carrier, reader, put, clock)
         self._udp_carrier = carrier
         self._refresh_at = 0.0
@@ -38,8 +36,7 @@ class DatagramListener(Listener):
 
     def _next_poll_in_s(self) -> float:
         now = self._clock()
-        refresh_in_s = POLL_MAX_S if self._udp_carrier.refresh_every_s is None else self._refresh_at - now
-        return min(refresh_in_s, self._flood_gate.wait_s(now))
+        return min(self._refresh_at - now, self._flood_gate.wait_s(now))
 
     def _count_rejection(self, rejection: Rejected) -> None:
         super()._count_rejection(rejection)
@@ -61,12 +58,11 @@ class DatagramListener(Listener):
                 self._socket_empty_at = self._clock()  # any later datagram arrived after this time
                 break
             self._process_datagram(arrival, max(self._clock() - arrival.age_s, self._socket_empty_at))
-        refresh_every_s = self._udp_carrier.refresh_every_s
         now = self._clock()
         dropped_count = self._flood_gate.update(now)
         if dropped_count:
             self._reject_counts[RejectReason.FLOOD] += dropped_count
         # A refresh must not delay the answer to a drain request.
-        if refresh_every_s is not None and now >= self._refresh_at and not read_backlog:
-            self._refresh_at = now + refresh_every_s
+        if now >= self._refresh_at and not read_backlog:
+            self._refresh_at = now + self._udp_carrier.refresh_every_s
             self._udp_carrier.refresh()

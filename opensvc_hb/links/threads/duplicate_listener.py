@@ -18,7 +18,8 @@ from opensvc_hb.core.model.events import (
     OwnSlotUnchanged,
 )
 from opensvc_hb.core.model.messages import Beat
-from opensvc_hb.links.carrier import Carrier, Received, SlotCarrier
+from opensvc_hb.links.carrier import Received, SlotCarrier
+from opensvc_hb.links.network.datagram import DatagramCarrier
 from opensvc_hb.links.network.multicast import MulticastCarrier
 from opensvc_hb.links.network.raw_socket import PacketCarrier
 from opensvc_hb.links.openha.codec import NativeReader
@@ -32,7 +33,7 @@ READS_PER_BATCH = 100  # after this many reads the thread checks whether it shou
 
 
 def own_listener(
-    carrier: Carrier | SlotCarrier, context: LinkContext, sessions: frozenset[bytes]
+    carrier: DatagramCarrier | SlotCarrier, context: LinkContext, sessions: frozenset[bytes]
 ) -> Listener | None:
     """Return a listener for one of our own links; None if a duplicate node cannot be heard there."""
     reader = NativeReader(Opener(context.keyring, carrier.link, {}, ""))

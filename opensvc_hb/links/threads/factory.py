@@ -12,7 +12,8 @@ from typing import NamedTuple
 
 from opensvc_hb.core.model.config import Link, LinkType, Protocol
 from opensvc_hb.core.model.messages import Beat, link_tag
-from opensvc_hb.links.carrier import NATIVE_FORMAT, Carrier, CarrierFormat, SlotCarrier
+from opensvc_hb.links.carrier import NATIVE_FORMAT, CarrierFormat, SlotCarrier
+from opensvc_hb.links.network.datagram import DatagramCarrier
 from opensvc_hb.links.openha import packet
 from opensvc_hb.links.openha.codec import NativeReader, OpenHaReader, OpenHaSealer, OpenHaWriter, ServiceOrder
 from opensvc_hb.links.openha.host import Host
@@ -64,7 +65,7 @@ def carrier_format(link: Link, protocol: Protocol, links: Sequence[Link]) -> Car
     return CarrierFormat(sends_from_port=link.type is LinkType.NET, accepts_openha=True)
 
 
-def make_sender(link: Link, carrier: Carrier | SlotCarrier, context: LinkContext) -> Sender:
+def make_sender(link: Link, carrier: DatagramCarrier | SlotCarrier, context: LinkContext) -> Sender:
     """Return the sender for one of this node's links."""
     put_event = context.put
     clock = context.clock
@@ -94,7 +95,7 @@ def seal_slot(beat: Beat, carrier: SlotCarrier, context: LinkContext) -> bytes:
     return encode_slot(datagram, carrier.cluster_tag, lease_block)
 
 
-def make_listener(link: Link, carrier: Carrier | SlotCarrier, ctx: LinkContext) -> Listener:
+def make_listener(link: Link, carrier: DatagramCarrier | SlotCarrier, ctx: LinkContext) -> Listener:
     """Return the listener for a link of another node."""
     put_event = ctx.put
     clock = ctx.clock

@@ -192,7 +192,6 @@ class Listener(LinkThread):
 
     def _count_rejection(self, rejection: Rejected) -> None:
         self._reject_counts[rejection.reason] += 1
-        self._count(last_rejection=rejection.text)
         if rejection.reason is RejectReason.OPENHA:
             self._count(openha_at=self._clock())
 

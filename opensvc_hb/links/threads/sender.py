@@ -12,7 +12,8 @@ from abc import abstractmethod
 from dataclasses import dataclass, replace
 
 from opensvc_hb.core.model.messages import Beat
-from opensvc_hb.links.carrier import Carrier, LinkEnd, LinkRole
+from opensvc_hb.links.carrier import LinkEnd, LinkRole
+from opensvc_hb.links.network.datagram import DatagramCarrier
 from opensvc_hb.links.openha.codec import OpenHaSealer
 from opensvc_hb.links.threads.base import Clock, LinkThread, PutEvent, error_text
 from opensvc_hb.links.wire.codec import BeatTooLargeError, Sealer
@@ -147,7 +148,7 @@ AnySealer = Sealer | OpenHaSealer  # encodes a heartbeat as datagrams, in either
 class DatagramSender(Sender):
     """Sends datagrams; all datagrams of one heartbeat are sent together."""
 
-    def __init__(self, carrier: Carrier, sealer: AnySealer, put: PutEvent, clock: Clock) -> None:
+    def __init__(self, carrier: DatagramCarrier, sealer: AnySealer, put: PutEvent, clock: Clock) -> None:
         super().__init__(carrier, put, clock)
         self._udp_carrier = carrier
         self._sealer = sealer

@@ -85,7 +85,7 @@ class SlotSender(Sender):
     ) -> None:
         super().__init__(carrier, put, clock)
         self._make_slot_prefix = make_prefix
-        self._slot = carrier
+        self.slot = carrier
         self._sealer = sealer
         self._lease_seal = lease_seal
         self._write_count = 0
@@ -99,10 +99,6 @@ class SlotSender(Sender):
         # Incarnation and sequence of our newest write that was read back.
         self._last_id = (0, 0)
 
-    @property
-    def slot(self) -> SlotCarrier:
-        return self._slot
-
     def erase_on_close(self) -> None:
         """Have the slot erased on closing, so it proves nothing. Runs in: any thread, before `stop`."""
         self._must_erase_slot = True
@@ -112,7 +108,7 @@ class SlotSender(Sender):
         if not self._must_erase_slot or self._last_written is None:
             return
         try:
-            self._slot.write(bytes(self._slot.slot_bytes))
+            self.slot.write(bytes(self.slot.slot_bytes))
         except OSError as error:
             LOG.warning("%s: the heartbeat area was not emptied: %s", self.link.id, error_text(error))
 
@@ -121,7 +117,7 @@ class SlotSender(Sender):
         piece = self._table_piece
         if piece is None or piece.written_at is None or piece.next_start == 0 or not self._is_open:
             return None
-        return max(0.0, piece.written_at + self._slot.fragment_pause_s - self._clock())
+        return max(0.0, piece.written_at + self.slot.fragment_pause_s - self._clock())
 
     def _due_beat(self) -> OutgoingBeat | None:
         """Return the newest beat again, if the next piece of the table is due."""
@@ -140,7 +136,7 @@ class SlotSender(Sender):
         """Tell whether the slot held a newer heartbeat of ours when opened; if so, notify the core."""
         # Raises OSError if this is another disk than the one this thread wrote to.
         if self._beat_id_at_open is None:
-            slot_content = self._slot.read()
+            slot_content = self.slot.read()
             if self.link.type.is_disk and self._last_id > (0, 0) and not slot_content.strip(b"\0"):
                 problem = "it is another disk than before: if that is meant, systemctl restart opensvc-hb"
                 raise OSError(errno.ESTALE, f"{self.link.device}: {problem}")
@@ -160,7 +156,7 @@ class SlotSender(Sender):
         if self._last_written is None:
             return
         try:
-            slot_content = self._slot.read()
+            slot_content = self.slot.read()
         except OSError:
             return  # the read-back will fail too, and report the error
         if slot_content != self._last_written and self._beat_id_in(slot_content) >= self._last_id:
@@ -177,7 +173,7 @@ class SlotSender(Sender):
         return (0, 0) if lease is None else (lease.incarnation, lease.sequence)
 
     def _lease_in(self, slot_content: bytes) -> LeaseBlock | None:
-        slot = decode_slot(slot_content[-SLOT_BYTES:], self._slot.cluster_tag)
+        slot = decode_slot(slot_content[-SLOT_BYTES:], self.slot.cluster_tag)
         if isinstance(slot, SlotProblem):
             return None
         lease = self._lease_seal.decode(slot.lease, slot.datagram)
@@ -189,10 +185,10 @@ class SlotSender(Sender):
         self._newest_beat = queued
         self._table_piece = self._piece_to_write(queued, began_at)
         datagram, next_offset = self._seal_beat(queued.beat)
-        slot = encode_slot(datagram, self._slot.cluster_tag, self._lease(queued.beat, began_at, datagram))
+        slot = encode_slot(datagram, self.slot.cluster_tag, self._lease(queued.beat, began_at, datagram))
         slot_content = self._make_slot_prefix(queued.beat) + slot
         self._check_other_writer(queued.beat)
-        write_and_read_back(self._slot, slot_content)
+        write_and_read_back(self.slot, slot_content)
         self._last_written = slot_content
         self._last_id = (queued.beat.incarnation, queued.beat.sequence)
         self._count(sent=self._counts.sent + 1)
@@ -211,7 +207,7 @@ class SlotSender(Sender):
         table = beat.table if outgoing.with_table else None
         if piece is None or piece.digest != beat.table_digest:
             return None if table is None else _TablePiece(table, beat.table_digest)
-        must_keep_piece = piece.written_at is None or now < piece.written_at + self._slot.fragment_pause_s
+        must_keep_piece = piece.written_at is None or now < piece.written_at + self.slot.fragment_pause_s
         must_repeat = piece.must_repeat or (table is not None and (piece.start > 0 or not must_keep_piece))
         if must_keep_piece:
             return replace(piece, must_repeat=must_repeat)
@@ -222,7 +218,7 @@ class SlotSender(Sender):
     def _seal_beat(self, beat: Beat) -> tuple[bytes, int]:
         """Return the encrypted heartbeat with the due piece of the table, and the next piece's offset."""
         table_piece = self._table_piece
-        limit_bytes = self._slot.max_bytes
+        limit_bytes = self.slot.max_bytes
         if table_piece is None:
             return self._sealer.seal(beat, with_table=False, limit_bytes=limit_bytes, most=1)[0], 0
         return self._sealer.seal_piece(replace(beat, table=table_piece.table), table_piece.start, limit_bytes)

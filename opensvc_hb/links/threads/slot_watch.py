@@ -1,8 +1,6 @@
 """Evaluates the reads of one slot: its heartbeats, and how long it has been unchanged.
 
-Answers: does this read bring a datagram to be opened, and what may be said of the slot as a
-record of its node's lease? A slot's first content is a baseline: it may be the last word of a
-node that died a year ago. Content that did not change is nothing new.
+A slot's first content is a baseline: it may be the last word of a node that died a year ago.
 
 `unchanged_since` counts only content that a living node of ours can have written last: a slot
 never written, foreign, torn, without a valid lease block, or with one that is not above what was
@@ -35,7 +33,7 @@ class SlotWatch:
     """The reads of one slot, one after the other."""
 
     # `lease_seal` verifies the lease blocks of the slot's node. `cluster_tag` identifies our cluster.
-    # `min_incarnation` is the highest incarnation accepted from that node so far; lower ones are outdated.
+    # `floor` is the highest incarnation accepted from that node so far; lower ones are outdated.
     def __init__(self, lease_seal: LeaseSeal, cluster_tag: bytes, floor: int) -> None:
         self._lease_seal = lease_seal
         self._cluster_tag = cluster_tag
@@ -59,7 +57,7 @@ class SlotWatch:
 
     def on_read(self, raw: bytes, began_at: float, read_end: float) -> Received | None:
         """Process a read; return the datagram if the slot has changed since the last read."""
-        # `read_at` is the clock time before the read, `read_end` the time after it.
+        # `began_at` is the clock time before the read, `read_end` the time after it.
         arrival = None
         is_first_read = self._last_slot_bytes is None
         has_slot_changed = raw != self._last_slot_bytes

@@ -1,8 +1,6 @@
 """The byte format of a heartbeat's head, in plaintext.
 
-A beat has two halves: the
-*head* (everything but the table; a steady beat is a head alone), here, and the *table*
-(`table`).
+The head is everything but the table (`table`); a steady beat is a head alone.
 
 Pure, and independent of keys, datagrams and slots; called by `codec` only. Decoding
 raises `MalformedError` for invalid bytes; `codec` turns it into a value.
@@ -99,7 +97,6 @@ def encode_head(beat: Beat, keys: bytes = b"") -> bytes:
 
 
 def _extra_links(beat: Beat) -> list[LinkAck]:
-    """Return the links of the pseudo acknowledgement."""
     flags = _FIXED_EXTRA_FLAG | sum(bit for name, bit in _EXTRA_FLAG_BY_FIELD.items() if getattr(beat, name))
     further = []
     if beat.fence_turn is not None:
@@ -243,7 +240,6 @@ class _ByteReader:
         return self.take(self.read_byte())
 
     def unpack(self, layout: struct.Struct) -> tuple[int, ...]:
-        """Unpack the next numbers of a beat."""
         return layout.unpack(self.take(layout.size))
 
 

@@ -1,7 +1,6 @@
 """The `key` file: who belongs to the cluster, and how a key is replaced without a gap.
 
-Answers: which cluster is this, with which key are beats sealed, with which may they be
-opened? Copying this one file joins a node. Never logs or shows a secret.
+Copying this one file joins a node. Never logs or shows a secret.
 
     # opensvc_hb cluster key
     version 1
@@ -103,7 +102,6 @@ class Keyring:
 
     @property
     def rotation(self) -> RotationStage:
-        """The current stage of the key rotation."""
         if len(self.keys) == 1:
             return RotationStage.ONE_KEY
         return RotationStage.NEW_KEY_ADDED if self.keys[0].id < self.keys[1].id else RotationStage.NEW_SEALS
@@ -177,7 +175,6 @@ def parse(file_text: str, path: str) -> Keyring:
 
 
 def read(path: Path) -> Keyring:
-    """Return the keyring of a key file."""
     # Raises ConfigurationError if the file is missing, unreadable, readable by others, not ours, or invalid.
     try:
         # O_NONBLOCK: a FIFO at this path must not block us.

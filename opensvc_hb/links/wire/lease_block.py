@@ -37,9 +37,8 @@ LEASE_VERSION = 1
 _FIXED_FIELDS = struct.Struct("!8sBBH8sIQQQdBB")
 # The two tags and the incarnation are the same in all writes of one daemon. The flags and the key are not.
 WRITER_FIELDS = slice(struct.calcsize("!8sBBH"), struct.calcsize("!8sBBH8sIQ"))
-_FIXED_FLAGS = (
-    7  # tell release 0.9.0 that our lease counts from its beat, and that we obey waivers and promises
-)
+# They tell release 0.9.0 that our lease counts from its beat, and that we obey waivers and promises.
+_FIXED_FLAGS = 7
 _FLAG_HAS_LEASE_LEVEL = 8
 _FLAG_HAS_LOST_SLOT = 16
 _FLAG_REPLICAS_IN_STEP = 32
@@ -80,7 +79,6 @@ class LeaseSeal:
         self._keyring = keyring
         self._node = node
         self._link_tag = link_tag
-        self._derived_keys: dict[int, bytes] = {}
 
     def encode(self, block: LeaseBlock, datagram: bytes) -> bytes:
         """Return the lease block (`BLOCK_BYTES` long) to be written together with this datagram."""
@@ -142,14 +140,10 @@ class LeaseSeal:
 
     def _derived_key(self, key: ClusterKey) -> bytes:
         """Return the key for this cluster, node and link, derived from a cluster key."""
-        derived_key = self._derived_keys.get(key.id)
-        if derived_key is None:
-            # Each input is prefixed with its length, so that different inputs never give the same bytes.
-            kdf_inputs = (self._keyring.cluster_id, self._node.encode(), self._link_tag.to_bytes(4, "big"))
-            hkdf_info = b"".join(len(part).to_bytes(4, "big") + part for part in kdf_inputs)
-            derived_key = hashlib.blake2b(hkdf_info, digest_size=32, key=key.secret, person=_PERSON).digest()
-            self._derived_keys[key.id] = derived_key
-        return derived_key
+        # Each input is prefixed with its length, so that different inputs never give the same bytes.
+        kdf_inputs = (self._keyring.cluster_id, self._node.encode(), self._link_tag.to_bytes(4, "big"))
+        hkdf_info = b"".join(len(part).to_bytes(4, "big") + part for part in kdf_inputs)
+        return hashlib.blake2b(hkdf_info, digest_size=32, key=key.secret, person=_PERSON).digest()
 
 
 def parse_unverified(block_bytes: bytes) -> UnverifiedLease | NoLease:

@@ -1,9 +1,6 @@
 """A table that arrives in pieces, in any order, some of them twice.
 
-Answers: is the table complete, and what are its bytes? Belongs to one `Opener` of
-`codec`, which decides which pieces are of one table.
-
-Pure; used in the thread of one link.
+Pure. Its owner decides which pieces are of one table.
 """
 
 from opensvc_hb.links.wire.head import MalformedError

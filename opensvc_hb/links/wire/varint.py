@@ -22,16 +22,10 @@ def decode_varint(encoded: bytes, offset: int) -> tuple[int, int]:
 
 
 def varint(number: int) -> bytes:
-    """Return the bytes of a number of at most 64 bits."""
     assert 0 <= number <= _NUMBER_MAX, "a number of the table has 64 bits"
-    if number < 0x80:
-        return _ONE_BYTE_VARINTS[number]
     encoded = bytearray()
     while number >= 0x80:
         encoded.append(number & 0x7F | 0x80)
         number >>= 7
     encoded.append(number)
     return bytes(encoded)
-
-
-_ONE_BYTE_VARINTS = tuple(bytes([value]) for value in range(0x80))

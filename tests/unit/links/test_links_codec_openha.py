@@ -1,6 +1,6 @@
 """The packets sent to, and accepted from, a node that runs the C program."""
 
-import sys
+import subprocess
 
 import pytest
 
@@ -15,7 +15,7 @@ from opensvc_hb.links.openha.codec import (
     OpenHaSealer,
     OpenHaWriter,
 )
-from opensvc_hb.links.openha.host import Host, hostid, this_host
+from opensvc_hb.links.openha.host import Host, this_host
 from opensvc_hb.links.openha.packet import PACKET_BYTES, OpenHaPacket, decode, encode
 from opensvc_hb.links.wire.codec import Opener, PartialTable, Rejected, RejectReason, Sealer
 from opensvc_hb.links.wire.keyring import ClusterKey, Keyring
@@ -218,27 +218,9 @@ def test_openha_packet_with_trailing_junk_is_refused_as_too_long():
 # --- the machine ------------------------------------------------------------------------------
 
 
-def test_default_hostid_is_ip_address_with_halves_swapped(tmp_path):
-    absent = tmp_path / "hostid"
-    assert hostid("deb1", absent, lambda _name: "10.101.0.1") == 0x650A0100
-    assert hostid("deb1", absent, lambda _name: "255.254.253.252") == 0xFEFFFCFD
-
-    def unresolved(_name):
-        raise OSError
-
-    assert hostid("n1", absent, unresolved) == 0
-
-
-def test_hostid_from_file_overrides_derived_one(tmp_path):
-    path = tmp_path / "hostid"
-    path.write_bytes((0xDEADBEEF).to_bytes(4, sys.byteorder))
-    assert hostid("deb1", path, lambda _name: "10.101.0.1") == 0xDEADBEEF
-    path.write_bytes(b"\1\2")
-    assert hostid("deb1", path, lambda _name: "10.101.0.1") == 0x650A0100
-
-
 def test_openha_packet_carries_node_name_and_wall_clock_time():
     machine = this_host("node-of-a-test")
     assert machine.name == "node-of-a-test"
     assert machine.hostid == 0
+    assert machine.find_hostid() == int(subprocess.check_output(["hostid"]), 16)
     assert machine.elapsed() > 1_700_000_000

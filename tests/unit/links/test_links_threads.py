@@ -266,7 +266,6 @@ def test_heartbeats_of_another_cluster_are_only_counted_as_rejected(cluster, ima
             lambda: (now := cluster.counters(NODES[1])).rejected and now, "a beat that was rejected"
         )
         assert counters.rejected == {RejectReason.FOREIGN_CLUSTER: 1}
-        assert counters.last_rejection.startswith("of the cluster with tag ")
     assert counters.received == 0
     events = cluster.drain(NODES[1])
     assert beats_of(events) == []
@@ -286,7 +285,7 @@ def test_undecryptable_heartbeat_is_reported_periodically(cluster, image, key):
             "another beat that was rejected",
         )
     (refused,) = [event for event in cluster.drain(NODES[1]) if isinstance(event, BeatRefused)]
-    assert refused.why == cluster.counters(NODES[1]).last_rejection
+    assert refused.why in ("sealed with key 2, which we do not have", "does not open with the cluster's key")
 
 
 @pytest.mark.parametrize("kind", TYPES)
