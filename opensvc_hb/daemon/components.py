@@ -47,7 +47,7 @@ from opensvc_hb.daemon.notifications.selection import Sight
 from opensvc_hb.daemon.observer import Observer
 from opensvc_hb.daemon.openha.beside import OpenHaDetector
 from opensvc_hb.daemon.openha.state_files import StateFiles
-from opensvc_hb.daemon.process import crash_mark
+from opensvc_hb.daemon.process import boot_detection
 from opensvc_hb.daemon.process.crash_notices import CrashNotices
 from opensvc_hb.daemon.process.inherited_state import Inherited, guardian_config, save_boot_id
 from opensvc_hb.daemon.process.thread_priority import start_links
@@ -134,7 +134,7 @@ class Components:
         action_env = environment_for_actions(os.environ)
         self._disk_process = DiskProcess(action_env)
         access_rights = rights_of(settings.control_group, settings.control_admin_group)
-        self._has_crashed = crash_mark.set_mark(root)
+        self._has_crashed = boot_detection.set_running_mark(root)
         self._acknowledged_at: float | None = None
         self._last_outline: object = None  # only the event loop uses this field
         self._messenger = Messenger(root, self._observe_soon, action_env, self.board.yield_to_actions)
@@ -176,7 +176,7 @@ class Components:
         self._failures = FailureWatch(
             MainProcesses(self._root, partial(run_query, action_env)),
             lambda: self.board.loaded.holdings,
-            self._on_sign_of_failure,
+            lambda svcname: self._status_cache.probe_next(svcname, invalidate=False),
             on_crash=lambda *args: self._status_cache.note_crash(*args),  # noqa: PLW0108  # made below
         )
         self._status_cache = StatusCache(
@@ -212,7 +212,6 @@ class Components:
         )
 
     def _create_node_watchers(self) -> None:
-        """Create the components that watch the node itself."""
         self._awaited_programs = slow_actions.AwaitedPrograms(self._root)
         self._openha_detector = OpenHaDetector(self._root, clock=boottime)
         self._openha_detector.check()  # logs a running OpenHA
@@ -348,7 +347,6 @@ class Components:
         ]
 
     def _create_control(self, node: str, access_rights: AccessRights) -> None:
-        """Create the control socket, and the sources of its answers."""
         self._sources = Sources(
             state=lambda: self.board.state,
             counters=lambda: {counter.link_id: counter for counter in self.executor.links.counters()},
@@ -453,7 +451,7 @@ class Components:
 
     def close(self) -> None:
         """Shut all components down; pending decisions are stored and reported first."""
-        crash_mark.remove_mark(self._root)
+        boot_detection.remove_running_mark(self._root)
         self._inherited_state.supervisor.close()
         self._control_server.close()
         for worker in reversed(self._workers):
@@ -539,9 +537,6 @@ class Components:
 
     def _observe_soon(self) -> None:
         self._observer.check_soon()
-
-    def _on_sign_of_failure(self, svcname: str) -> None:
-        self._status_cache.probe_next(svcname, invalidate=False)
 
     def _on_stray_holdings(self, name: str) -> None:
         self._status_cache.probe_next(self.board.svcname_of(name))

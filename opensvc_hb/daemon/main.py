@@ -10,6 +10,7 @@ import gc
 import logging
 import os
 import signal
+import sys
 from dataclasses import replace
 from functools import partial
 
@@ -24,7 +25,6 @@ from opensvc_hb.daemon.event_loop import EventLoop
 from opensvc_hb.daemon.inbox import Inbox
 from opensvc_hb.daemon.process import boot_detection, daemon_lock, logging_setup
 from opensvc_hb.daemon.process.inherited_state import load_inherited_state
-from opensvc_hb.daemon.process.logging_setup import Journald
 from opensvc_hb.daemon.process.sd_notify import Notifier
 from opensvc_hb.daemon.process.thread_priority import become_realtime
 from opensvc_hb.daemon.published_state import has_run
@@ -52,9 +52,9 @@ def run(root: Root, node: str, renice_result: realtime.Grant) -> None:
     # `renice_result` is the result of `linux/process/priority.renice_threads`. Raises HbError if another
     # daemon runs, or the configuration is wrong.
     KEPT_CODE.keep(KEPT_FOLDERS)
-    logging_setup.set_up_logging(journald=Journald())
+    logging_setup.set_up_logging(logging.getLogger(), sys.stderr.fileno(), os.environ)
     notifier = Notifier(os.environ)
-    singleton_lock = daemon_lock.take_lock(root.lock, root.top)
+    lock_fd = daemon_lock.take_lock(root.lock, root.top)
     root = separate_from_agent(root)
     cluster_files = read_cluster_files(root, node, may_be_late=lambda _link: True)
     for note in cluster_files.notes:
@@ -66,7 +66,7 @@ def run(root: Root, node: str, renice_result: realtime.Grant) -> None:
     try:
         _run_components(root, node, cluster_files, notifier, renice_result)
     finally:
-        singleton_lock.release()
+        os.close(lock_fd)
 
 
 def _run_components(
@@ -126,8 +126,8 @@ def _install_signals(inbox: Inbox, daemon: Components, notifier: Notifier) -> No
     signal.signal(signal.SIGTERM, on_stop)
     signal.signal(signal.SIGINT, on_stop)
     signal.signal(signal.SIGHUP, on_reload)
-    signal.signal(signal.SIGUSR1, lambda *_: logging_setup.change_log_level(1))
-    signal.signal(signal.SIGUSR2, lambda *_: logging_setup.change_log_level(-1))
+    signal.signal(signal.SIGUSR1, lambda *_: logging_setup.change_log_level(logging.getLogger(), 1))
+    signal.signal(signal.SIGUSR2, lambda *_: logging_setup.change_log_level(logging.getLogger(), -1))
 
 
 def _first_configuration(root: Root, node: str, files: ClusterFiles, runner: Runner) -> Loaded:

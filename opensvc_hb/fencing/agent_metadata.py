@@ -264,7 +264,7 @@ def config_errors(device: Device) -> list[str]:
 
 def missing_helper_errors(options: Mapping[str, str]) -> list[str]:
     """Return one line with a remedy for each missing package whose programs the agent would call."""
-    # `values` has each parameter's configured value, or else its default.
+    # `options` has each parameter's configured value, or else its default.
     enabled = {name for name in ("ssh", "secure", "use_sudo") if options.get(name, "").lower() in _TRUE_WORDS}
     uses_ssh = "ssh" in enabled or "secure" in enabled
     is_helper_used = {"ssh_path": uses_ssh, "telnet_path": not uses_ssh, "sudo_path": "use_sudo" in enabled}

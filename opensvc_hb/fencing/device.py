@@ -82,7 +82,7 @@ class Device:
         secrets = []
         users = [value for option, value in self.options if option in ("username", "login")]
         for option, value in self.options:
-            if _SECRET_NAME.search(option) and not _SECRET_LOCATION.search(option):
+            if option in self.secret_options:
                 secrets.append(value)
             elif _SECRET_NAME.search(option) and option.endswith("_script"):
                 secrets.append(run_script(value))

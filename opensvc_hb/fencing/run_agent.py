@@ -89,11 +89,6 @@ class CancelToken:
                 self._stop_process(process)
 
 
-def terminate(process: subprocess.Popen[bytes]) -> None:
-    """Send SIGTERM, so that the program can exit cleanly."""
-    process.terminate()
-
-
 def kill_process_group(process: subprocess.Popen[bytes]) -> None:
     os.killpg(process.pid, signal.SIGKILL)
 

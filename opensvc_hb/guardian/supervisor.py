@@ -25,7 +25,6 @@ import threading
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import Protocol
 
 from opensvc_hb.client import with_address
 from opensvc_hb.core.model.events import GuardianActed
@@ -60,12 +59,6 @@ _RETRY_MAX_S = 5.0
 _UCRED_STRUCT = struct.Struct("3i")
 
 
-class EventSink(Protocol):
-    """Where events go: the event loop's queue."""
-
-    def put(self, event: GuardianUp | GuardianActed, /) -> None: ...
-
-
 @dataclass(frozen=True)
 class FoundGuardian:
     """A guardian that answered."""
@@ -88,7 +81,7 @@ class GuardianSupervisor:
 
     root: Root
     environment: Mapping[str, str] = field(repr=False)  # for the guardian, without service tags
-    inbox: EventSink  # the event loop's queue, for `GuardianUp` and `GuardianActed`
+    put_event: Callable[[GuardianUp | GuardianActed], None]  # feeds the event loop's queue
     # moves the guardian's process into its own systemd scope; returns "" or an error. None without systemd
     enter_scope: Callable[[int], str] | None = None
 
@@ -144,9 +137,9 @@ class GuardianSupervisor:
             self.start_error = ""
             if self._loss_message:
                 event_text = f"{self._loss_message}; process {found.connection.pid} is the guardian now"
-                self.inbox.put(GuardianUp(found.connection, GuardianActed((), event_text)))
+                self.put_event(GuardianUp(found.connection, GuardianActed((), event_text)))
                 for report in found.reports:
-                    self.inbox.put(GuardianActed(report.services, report.what, report.alarm))
+                    self.put_event(GuardianActed(report.services, report.what, report.alarm))
             self._pause_s = _RETRY_FIRST_S
             # this first text remains only if the call below raises
             self._loss_message = f"the guardian, process {found.connection.pid}, was given up"
@@ -156,7 +149,7 @@ class GuardianSupervisor:
                 log.error("%s", self._loss_message)
         else:
             if not self._loss_message:
-                self.inbox.put(GuardianActed((), f"no guardian: {found}: nothing can start"))
+                self.put_event(GuardianActed((), f"no guardian: {found}: nothing can start"))
             if found != self.start_error:
                 log.error("no guardian: %s", found)
             self.start_error = found
@@ -187,7 +180,7 @@ class GuardianSupervisor:
             case wire.Done():
                 self.confirmations.put((connection.generation, answer.number))
             case wire.Acted():
-                self.inbox.put(GuardianActed(answer.services, answer.what, answer.alarm))
+                self.put_event(GuardianActed(answer.services, answer.what, answer.alarm))
             case wire.Refusal():
                 log.error("the guardian refuses an order: %s", answer.reason)
 

@@ -69,7 +69,7 @@ class Daemon:
 
     def __init__(self, site):
         self.inbox = queue.Queue()
-        self.keeper = GuardianSupervisor(site.root, site.environment, self.inbox)
+        self.keeper = GuardianSupervisor(site.root, site.environment, self.inbox.put)
         self.found = self.keeper.connect_or_start()
         assert isinstance(self.found, FoundGuardian), self.found
         self.ahead_s = 0.0

@@ -71,7 +71,7 @@ def forecast(
 ) -> Forecast:
     """Return the forecast for a cluster; an empty one for a single node."""
     # `has_watchdog`: a watchdog device resets a hung node before the other node takes over.
-    # `can_query_power`: the fence devices can also report whether a node is off.
+    # `can_query`: the fence devices can also report whether a node is off.
     # `may_watchdog_pause`: the node is not known to be a physical machine.
     if len(config.nodes) < 2:
         return Forecast((), ())

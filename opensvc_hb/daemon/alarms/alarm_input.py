@@ -49,9 +49,7 @@ class DaemonProblems:
     slow_agent: str = ""  # a warning that the installed OpenSVC agent answers slowly, or ""
     store_damage: str = ""  # why the previous daemon's store was unreadable; "" if it was readable
     services: Sequence[Finding] = ()  # the errors of the configuration files
-    self_check: Sequence[
-        Finding
-    ] = ()  # the faults of a configuration that works, such as a witness on a node
+    self_check: Sequence[Finding] = ()  # faults of a configuration that works, such as a witness on a node
     journal: str = ""  # why the journal cannot be written, "" when it can
     has_crashed: bool = False  # whether the previous daemon of this boot ended without being asked to
     acknowledged_at: float | None = None  # when a person last ended the alarms about past events

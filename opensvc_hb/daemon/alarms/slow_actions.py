@@ -20,7 +20,7 @@ from opensvc_hb.core.model.instance import RunningAction
 from opensvc_hb.core.model.node_state import NodeState
 from opensvc_hb.core.model.states import ActionVerb
 from opensvc_hb.daemon.workers.worker import Worker
-from opensvc_hb.linux.kernel_files import names_in, text_of
+from opensvc_hb.linux.kernel_files import bytes_of, names_in, text_of
 from opensvc_hb.linux.process.table import (
     Process,
     Processes,
@@ -41,7 +41,6 @@ PROC_SCAN_TIMEOUT_S = 0.5
 QUERY_S = 0.5
 KILL_GRACE_S = 5.0  # between SIGTERM and SIGKILL
 _PROCESS_NAME_BYTES = 15
-_PROC_READ_BYTES = 1 << 20
 _VERBS = (ActionVerb.START, ActionVerb.STOP)
 
 
@@ -165,8 +164,4 @@ def _ends_by_itself(process: Process) -> bool:
 
 
 def _proc_args(pid: int, file: str) -> list[str]:
-    try:
-        with open(f"/proc/{pid}/{file}", "rb", buffering=0) as proc_file:  # noqa: PTH123  # of many processes
-            return proc_file.read(_PROC_READ_BYTES).decode(errors="replace").split("\0")
-    except OSError:
-        return []
+    return bytes_of(f"/proc/{pid}/{file}").decode(errors="replace").split("\0")

@@ -269,20 +269,14 @@ def _why_unknown(section: str, keyword: str) -> str:
 
 def _parse_option(keyword: str, text: str, has_own_root: bool) -> object:
     """Return the value of an option; raises ValueError or _UnknownAccountError."""
-    _check_notify_value(keyword, text)
+    command_line, _, is_quoted = parse_value(text, Kind.PATH)
+    if keyword == "notify" and len(command_line.split()) > 1 and not is_quoted:
+        program = command_line.split()[0]
+        raise ValueError(f"{program} gets no arguments here: name a script that calls it with them")
     is_list = OPTIONS[keyword] is _parse_names
     value = OPTIONS[keyword](text if is_list else one_word(text))
     _check_reset(keyword, value, has_own_root)
     return value
-
-
-def _check_notify_value(option_name: str, raw_value: str) -> None:
-    """Refuse arguments after the `notify` program, which is called without any."""
-    # Raises ValueError, whose text gives the remedy.
-    command_line, _, is_quoted = parse_value(raw_value, Kind.PATH)
-    if option_name == "notify" and len(command_line.split()) > 1 and not is_quoted:
-        program = command_line.split()[0]
-        raise ValueError(f"{program} gets no arguments here: name a script that calls it with them")
 
 
 def _check_reset(option_name: str, value: Any, has_own_root: bool) -> None:

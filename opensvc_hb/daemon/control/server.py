@@ -22,7 +22,6 @@ import os
 import socket
 import threading
 import time
-import weakref
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -85,9 +84,6 @@ class ControlServer(Worker):
         self._spare_fd: int | None = None  # the descriptor that makes room for a client if none is left
         self._callers = Readable(lambda: (self._listener.fileno(),) if self._is_open else ())
         super().__init__("control", self._callers)
-        # A forked child must close the socket, or clients would wait on it after the daemon has died.
-        self_ref = weakref.ref(self)
-        os.register_at_fork(after_in_child=lambda: _close_in_child(self_ref()))
 
     def start(self, accept_now: bool = True) -> None:
         """Start the thread; unless `accept_now` is set, it does not answer until `open` is called."""
@@ -112,12 +108,6 @@ class ControlServer(Worker):
         super().close(self._stop_timeout_s + 1.0)
         if self._thread.ident is None:
             self.finish()
-
-    def close_descriptors(self) -> None:
-        """Close this process's descriptors of the server, without shutting the connections down."""
-        for client in list(self._clients):
-            client.socket.close()
-        self._listener.close()
 
     def _open_listener(self) -> socket.socket:
         """Return the listening socket; its owner and mode are set before it gets its final name."""
@@ -156,7 +146,6 @@ class ControlServer(Worker):
             self._spare_fd = None
 
     def _accept_client(self) -> None:
-        """Accept a client, and start its thread."""
         try:
             client_socket, _ = self._listener.accept()
         except OSError as error:
@@ -186,9 +175,8 @@ class ControlServer(Worker):
         if len(clients) < self._limits.max_connections:
             return True
         idle = {client: client.idle_since for client in clients if client.idle_since is not None}
-        victims = [client for client in clients if client.is_closed()] or sorted(
-            idle, key=lambda client: idle[client]
-        )
+        closed = [client for client in clients if client.is_closed()]
+        victims = closed or sorted(idle, key=idle.__getitem__)
         for client in victims[:1]:
             self._clients.pop(client, None)
             client.shut_down(socket.SHUT_RDWR)
@@ -246,9 +234,3 @@ class ControlServer(Worker):
         except Exception:  # an error in one request must not end the thread
             log.exception("request %r on the control socket failed", request.get("request"))
             reply(error_answer(ExitCode.FAILED, "the daemon failed on this request; see its log"))
-
-
-def _close_in_child(server: ControlServer | None) -> None:
-    """In a forked child, close the sockets that only the daemon may hold."""
-    if server is not None:
-        server.close_descriptors()

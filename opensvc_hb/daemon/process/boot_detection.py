@@ -1,14 +1,14 @@
-"""Tells whether the node has booted, or shuts down.
+"""Tells whether the node has booted, the last daemon has crashed, or the node shuts down.
 
 - The kernel's boot ID and the start time of process 1 distinguish a boot from a restart, in a PID namespace
   as well.
+- A daemon leaves a mark while it runs, and removes it at a clean exit.
 - A stop of the daemon means "the node leaves" only while the system shuts down.
 
 Runs in: main thread.
 """
 
 import subprocess
-from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from opensvc_hb.errors import HbError
@@ -18,10 +18,13 @@ from opensvc_hb.linux.process.programs import (
 )
 from opensvc_hb.linux.tracking import started_flag
 from opensvc_hb.node.atomic_file import replace_file
+from opensvc_hb.node.paths import Root
+from opensvc_hb.node.state_file import StateFile
 
 # This limit is long because a node that shuts down is busy. If a reboot is mistaken for a restart of the
 # daemon, the peer waits `restart_within` seconds before it takes over.
 SYSTEMCTL_TIMEOUT_S = 10.0
+MARK_NAME = "hb.running"
 
 
 class BootUnknownError(HbError):
@@ -51,16 +54,24 @@ def is_new_boot(path: Path, boot_id: str) -> bool:
     return text_of(path).strip() != boot_id
 
 
-def shutdown_in_progress(run: Callable[[Sequence[str], float], str] | None = None) -> bool:
+def set_running_mark(root: Root) -> bool:
+    """Set the mark; tell whether a daemon of this boot has left it behind."""
+    boot_id = boot_identity()
+    mark = StateFile(root.run / MARK_NAME, str)
+    was_left_behind = mark.read("") == boot_id
+    mark.try_write(boot_id)
+    return was_left_behind
+
+
+def remove_running_mark(root: Root) -> None:
+    StateFile(root.run / MARK_NAME, str).try_remove()
+
+
+def shutdown_in_progress() -> bool:
     """Ask systemd whether the system is shutting down or rebooting; False without systemd."""
     # Source: systemctl(1): is-system-running prints `stopping` as soon as the shutdown job is queued.
-    # `run_command` runs a command with a time limit in seconds, and returns its output, or "" on failure.
-    system_state = (run or _command_output)(("systemctl", "is-system-running"), SYSTEMCTL_TIMEOUT_S)
-    return system_state.strip() == "stopping"
-
-
-def _command_output(argv: Sequence[str], timeout_s: float) -> str:
     try:
-        return Program(argv).run(timeout_s).stdout
+        result = Program(("systemctl", "is-system-running")).run(SYSTEMCTL_TIMEOUT_S)
     except (OSError, subprocess.TimeoutExpired):
-        return ""
+        return False
+    return result.stdout.strip() == "stopping"

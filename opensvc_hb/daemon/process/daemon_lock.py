@@ -26,23 +26,6 @@ class AlreadyRunning(HbError):
         super().__init__(f"a daemon (pid {pid or 'unknown'}) already runs on {root}")
 
 
-class DaemonLock:
-    """The lock, held; made by `take_lock`. Forked children do not inherit it."""
-
-    def __init__(self, *lock_fds: int) -> None:
-        self._lock_fds = lock_fds
-        # A forked child inherits the lock, and would keep the next daemon out after this one has died (for
-        # example during a long start). So the child closes its copy, which does not unlock the parent's.
-        os.register_at_fork(after_in_child=self.release)
-
-    def release(self) -> None:
-        """Release the lock, so that another daemon can start; process exit also releases it."""
-        lock_fds = self._lock_fds
-        self._lock_fds = ()
-        for lock_fd in lock_fds:
-            os.close(lock_fd)
-
-
 def _try_lock(lock_fd: int) -> bool:
     """Lock the file; return False if a daemon holds the lock, but wait if a command is probing it."""
     deadline = time.monotonic() + LOCK_WAIT_S
@@ -56,8 +39,8 @@ def _try_lock(lock_fd: int) -> bool:
     return True
 
 
-def take_lock(path: Path, root: Path | None = None) -> DaemonLock:
-    """Take the daemon lock of a root directory; it is held until `release` or process exit."""
+def take_lock(path: Path, root: Path | None = None) -> int:
+    """Take the daemon lock of a root directory; it is held until the returned descriptor is closed."""
     # `root`: the directory to name in the refusal, default `path`. Raises AlreadyRunning if another process
     # holds the lock, HbError if the file cannot be made or locked.
     try:
@@ -71,4 +54,4 @@ def take_lock(path: Path, root: Path | None = None) -> DaemonLock:
     with contextlib.suppress(OSError):
         os.ftruncate(lock_fd, 0)
         os.pwrite(lock_fd, f"{os.getpid()}\n".encode(), 0)
-    return DaemonLock(lock_fd)
+    return lock_fd

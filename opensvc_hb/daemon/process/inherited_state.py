@@ -91,7 +91,8 @@ def load_inherited_state(root: Root, loaded_config: Loaded, inbox: Inbox) -> Inh
     """Load the state that the previous daemon left, and start a guardian if none is running."""
     # A guardian of an older release is replaced only at this late point, so that it can still stop its
     # services if this daemon fails to start.
-    new_boot_id = _new_boot_id(root)
+    boot_id = boot_detection.boot_identity()
+    new_boot_id = boot_id if boot_detection.is_new_boot(root.run / BOOT_ID_FILE, boot_id) else ""
     # look for a reset in the logs before this boot's guardian writes to them
     log_paths = (root.log / JOURNAL_NAME, root.log / GUARDIAN_LOG_NAME)
     guardian_reset = last_reset(*log_paths, loaded_config.config.longest_timeout_s) if new_boot_id else None
@@ -99,8 +100,8 @@ def load_inherited_state(root: Root, loaded_config: Loaded, inbox: Inbox) -> Inh
     if state_store.damaged:
         log.error("%s", state_store.damaged)
     stored_state = state_store.read()
-    move_to_scope = _enter_guardian_scope if under_systemd() else None
-    supervisor = GuardianSupervisor(root, environment_for_actions(os.environ), inbox, move_to_scope)
+    enter_scope = _enter_guardian_scope if under_systemd() else None
+    supervisor = GuardianSupervisor(root, environment_for_actions(os.environ), inbox.put, enter_scope)
     found_guardian = supervisor.connect_or_start(guardian_config(loaded_config))
     if isinstance(found_guardian, FoundGuardian):
         found_guardian = supervisor.await_idle(found_guardian)
@@ -116,6 +117,11 @@ def load_inherited_state(root: Root, loaded_config: Loaded, inbox: Inbox) -> Inh
         reports,
         run_time_s,
     )
+
+
+def _enter_guardian_scope(pid: int) -> str:
+    """Move the guardian out of the daemon's control group; return "" or why that failed."""
+    return move_to_scope(f"opensvc_guardian-{pid}.scope", "OpenSVC guardian", pid)
 
 
 def guardian_config(loaded_config: Loaded) -> Know:
@@ -138,14 +144,3 @@ def save_boot_id(root: Root, boot_id: str) -> None:
         boot_detection.save_boot_id(root.run / BOOT_ID_FILE, boot_id)
     except WriteError as error:
         log.error("a restart of the daemon will look like a boot of the node: %s", error)
-
-
-def _enter_guardian_scope(pid: int) -> str:
-    """Move the guardian out of the daemon's control group; return "" or why that failed."""
-    return move_to_scope(f"opensvc_guardian-{pid}.scope", "OpenSVC guardian", pid)
-
-
-def _new_boot_id(root: Root) -> str:
-    """Return the boot's identity if the node was booted, "" if only the daemon was restarted."""
-    boot_id = boot_detection.boot_identity()
-    return boot_id if boot_detection.is_new_boot(root.run / BOOT_ID_FILE, boot_id) else ""

@@ -14,9 +14,7 @@ import os
 import select
 import socket
 import struct
-import sys
 from collections.abc import Iterable, Mapping
-from typing import TextIO
 
 from opensvc_hb.daemon.notifications.entry_log import journald_fields
 from opensvc_hb.parsing.printable import sanitize
@@ -30,6 +28,7 @@ SYSLOG_IDENTIFIER = "hbmgr"  # the same identifier that journald gives to our li
 LOG_LEVELS = (logging.ERROR, logging.WARNING, logging.INFO, logging.DEBUG)
 _SYSLOG_LEVELS = {"CRITICAL": 2, "ERROR": 3, "WARNING": 4, "INFO": 6, "DEBUG": 7}
 _JOURNALD_FORMAT = "%(name)s: %(message)s"
+_CONSOLE_FORMAT = "%(asctime)s %(levelname)s %(name)s: %(message)s"
 
 
 def encode_fields(field_pairs: Iterable[tuple[str, str]]) -> bytes:
@@ -45,24 +44,6 @@ def encode_fields(field_pairs: Iterable[tuple[str, str]]) -> bytes:
     return b"".join(byte_chunks)
 
 
-class Journald:
-    """Sends to journald's socket, which may be unavailable at times."""
-
-    def __init__(self, address: str = JOURNALD_SOCKET) -> None:
-        self._socket_path = address
-
-    def send(self, field_pairs: Iterable[tuple[str, str]]) -> bool:
-        """Send an entry without waiting; tell whether journald has accepted it."""
-        datagram = encode_fields(field_pairs)
-        try:
-            with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sock:
-                sock.setblocking(False)
-                sock.sendto(datagram, self._socket_path)
-        except OSError:
-            return False
-        return True
-
-
 class JournaldFormatter(logging.Formatter):
     """Lines for journald: `<N>name: text`, `<N>` on each line of a traceback too."""
 
@@ -74,27 +55,15 @@ class JournaldFormatter(logging.Formatter):
 class ConsoleFormatter(logging.Formatter):
     """Lines for a terminal or a file: local time, level, name, text."""
 
-    def __init__(self) -> None:
-        super().__init__("%(asctime)s %(levelname)s %(name)s: %(message)s", datefmt="%H:%M:%S")
-        self._cached_timestamp = (-1, "")
-
     def format(self, record: logging.LogRecord) -> str:
         return sanitize(super().format(record))
-
-    def formatTime(self, record: logging.LogRecord, datefmt: str | None = None) -> str:  # noqa: N802  # its name there
-        """Format a record's time; the text is cached per second, because records come in thousands."""
-        epoch_second = int(record.created)
-        if self._cached_timestamp[0] != epoch_second:
-            self._cached_timestamp = (epoch_second, super().formatTime(record, datefmt))
-        return self._cached_timestamp[1]
 
 
 class JournaldFieldsHandler(logging.Handler):
     """Writes to journald with fields; if journald does not accept a record, another handler gets it."""
 
-    def __init__(self, journald: Journald, fallback_handler: logging.Handler) -> None:
+    def __init__(self, fallback_handler: logging.Handler) -> None:
         super().__init__()
-        self._journald = journald
         self._fallback_handler = fallback_handler
 
     def emit(self, record: logging.LogRecord) -> None:
@@ -106,7 +75,10 @@ class JournaldFieldsHandler(logging.Handler):
             ("SYSLOG_IDENTIFIER", SYSLOG_IDENTIFIER),
             *((name, sanitize(value)) for name, value in journald_fields(record)),
         ]
-        if not self._journald.send(field_pairs):
+        try:
+            with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as sock:
+                sock.sendto(encode_fields(field_pairs), JOURNALD_SOCKET)
+        except OSError:
             self._fallback_handler.emit(record)
 
 
@@ -121,7 +93,6 @@ class NonBlockingHandler(logging.Handler):
         self._n_drops = 0
 
     def emit(self, record: logging.LogRecord) -> None:
-        """Write one record, line by line."""
         for line in self.format(record).splitlines():
             self._write_line(line)
 
@@ -150,33 +121,24 @@ def is_journald(stream_fd: int, environment: Mapping[str, str]) -> bool:
     return environment.get("JOURNAL_STREAM") == f"{stream_stat.st_dev}:{stream_stat.st_ino}"
 
 
-def set_up_logging(
-    stream: TextIO | None = None,
-    environment: Mapping[str, str] | None = None,
-    logger: logging.Logger | None = None,
-    journald: Journald | None = None,
-) -> None:
-    """Send the log to `stream`, and nowhere else."""
-    # `stream` defaults to stderr, and must have a file descriptor.
-    stream_fd = (sys.stderr if stream is None else stream).fileno()
-    environ = os.environ if environment is None else environment
+def set_up_logging(logger: logging.Logger, stream_fd: int, environment: Mapping[str, str]) -> None:
+    """Send the log to this descriptor, or to journald if that reads it, and nowhere else."""
     handler: logging.Handler = NonBlockingHandler(stream_fd)
-    to_journald = is_journald(stream_fd, environ)
-    handler.setFormatter(JournaldFormatter(_JOURNALD_FORMAT) if to_journald else ConsoleFormatter())
-    if to_journald and journald is not None:
-        handler = JournaldFieldsHandler(journald, handler)
+    if is_journald(stream_fd, environment):
+        handler.setFormatter(JournaldFormatter(_JOURNALD_FORMAT))
+        handler = JournaldFieldsHandler(handler)
         handler.setFormatter(logging.Formatter(_JOURNALD_FORMAT))
+    else:
+        handler.setFormatter(ConsoleFormatter(_CONSOLE_FORMAT, datefmt="%H:%M:%S"))
     # Our log format shows no thread or source line, and looking them up would double the cost of logging.
     logging.logThreads = logging.logProcesses = logging.logMultiprocessing = False
     logging._srcfile = None
-    target_logger = logging.getLogger() if logger is None else logger
-    target_logger.handlers[:] = [handler]
-    target_logger.setLevel(logging.INFO)
+    logger.handlers[:] = [handler]
+    logger.setLevel(logging.INFO)
 
 
-def change_log_level(level_steps: int, logger: logging.Logger | None = None) -> None:
+def change_log_level(log: logging.Logger, level_steps: int) -> None:
     """Make the log so many levels more verbose, or less for a negative number, and log the change."""
-    log = logging.getLogger() if logger is None else logger
     old = log.level
     level_index = LOG_LEVELS.index(old) if old in LOG_LEVELS else LOG_LEVELS.index(logging.INFO)
     new = LOG_LEVELS[max(0, min(len(LOG_LEVELS) - 1, level_index + level_steps))]

@@ -125,7 +125,7 @@ class SpareStore:
             disk_error = self._open_disk_store()
             if self._disk_store is None:
                 return disk_error
-        self._disk_store.raise_generation(self._generation)
+        self._disk_store.generation = max(self._disk_store.generation, self._generation)  # above the spare's
         try:
             self._disk_store.write(stored_state)
         except StoreError as error:

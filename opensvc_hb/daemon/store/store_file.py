@@ -50,7 +50,7 @@ class Store:
         self._store_fd = -1
         self._copy_size = 0
         self._newest_copy_index = 1
-        self._generation = 0
+        self.generation = 0  # that of the latest write, even if it has failed
         self._stored_state = Stored()
         self._record_cache = RecordCache()
         self._is_dir_synced = True
@@ -73,20 +73,11 @@ class Store:
         """Return the newest valid record, whether it was read by `open` or written since."""
         return self._stored_state
 
-    @property
-    def generation(self) -> int:
-        """The generation number of the latest write, even if that write failed."""
-        return self._generation
-
-    def raise_generation(self, generation: int) -> None:
-        """Make the next write's generation higher than that of a write to the spare file."""
-        self._generation = max(self._generation, generation)
-
     def write(self, stored_state: Stored) -> None:
         """Write `stored_state` in place and sync it, to survive a power cut; blocks on a slow disk."""
         # Raises StoreError if the write fails; the record must then not be announced to the peers. The
         # previous record stays valid, also after a power cut.
-        encoded_copy = encode_copy(stored_state, self._generation + 1, self._copy_size, self._record_cache)
+        encoded_copy = encode_copy(stored_state, self.generation + 1, self._copy_size, self._record_cache)
         if encoded_copy is None:
             raise StoreError(
                 self.path,
@@ -94,7 +85,7 @@ class Store:
                 "free some space on its file system, then reload the daemon",
             )
         # Never reuse a generation number: even a failed write may have left a valid copy with that number.
-        self._generation += 1
+        self.generation += 1
         older_copy_index = 1 - self._newest_copy_index
         try:
             if os.fstat(self._store_fd).st_nlink == 0:
@@ -116,7 +107,7 @@ class Store:
         # Raises StoreError if the file cannot be enlarged; it then stays in use at its old size.
         needed_size = copy_size_for(service_count)
         if needed_size > self._copy_size:
-            self._replace_file(needed_size, None if self._generation == 0 else self._stored_state)
+            self._replace_file(needed_size, None if self.generation == 0 else self._stored_state)
 
     def close(self) -> None:
         """Close the file; the store cannot be used any more."""
@@ -134,7 +125,7 @@ class Store:
         self._copy_size = on_disk.copy_size
         self._newest_copy_index = on_disk.newest_index
         if on_disk.copy is not None:
-            self._generation = on_disk.copy.generation
+            self.generation = on_disk.copy.generation
             self._stored_state = on_disk.copy.stored
         if not on_disk.has_right_size:
             stored = on_disk.copy.stored if on_disk.copy else None
@@ -179,7 +170,7 @@ class Store:
 
     def _replace_file(self, copy_size: int, stored_state: Stored | None) -> None:
         """Replace the file by a new, fully allocated file with `stored_state` as its first copy."""
-        generation = self._generation + (stored_state is not None)
+        generation = self.generation + (stored_state is not None)
         encoded_copy = b"" if stored_state is None else encode_copy(stored_state, generation, copy_size)
         assert encoded_copy is not None, "a new file is never smaller than what it must hold"
         problem: WriteError | None = None
@@ -193,7 +184,7 @@ class Store:
             reason = problem.error.strerror if problem else "it was replaced meanwhile"
             raise StoreError(self.path, f"cannot be made with {2 * copy_size} bytes: {reason}") from problem
         self._copy_size = copy_size
-        self._generation = generation
+        self.generation = generation
         self._newest_copy_index = 1 if stored_state is None else 0
         if stored_state is not None:
             self._stored_state = stored_state

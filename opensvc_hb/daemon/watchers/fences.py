@@ -13,6 +13,7 @@ worker `fences`; each request as an errand.
 """
 
 import logging
+import subprocess
 import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -29,7 +30,7 @@ from opensvc_hb.daemon.workers.worker import AGE_MAX_S, Worker
 from opensvc_hb.errors import plain_text
 from opensvc_hb.fencing.device import Device, device_of_service, power_off_limit_s
 from opensvc_hb.fencing.power import PowerState, with_limits
-from opensvc_hb.fencing.run_agent import CANCELLED_TEXT, CancelToken, run, terminate
+from opensvc_hb.fencing.run_agent import CANCELLED_TEXT, CancelToken, run
 from opensvc_hb.fencing.tried import FenceLog, is_still_heard
 from opensvc_hb.fencing.worker import encode_request, parse_reply
 from opensvc_hb.linux.clock import boottime
@@ -154,7 +155,7 @@ class FenceManager(Worker):
             if cancel is not None:
                 cancel.cancel()
             return
-        cancel = self._cancel_tokens[effect.token] = CancelToken(terminate)
+        cancel = self._cancel_tokens[effect.token] = CancelToken(subprocess.Popen.terminate)
         self.run_errand(f"fence-{effect.node}", partial(self._run_request, effect, cancel))
 
     def _run_request(self, effect: fx.FenceNode, cancel_token: CancelToken) -> None:

@@ -4,15 +4,20 @@ A process (`agent/disk_watch`) checks that while services with such disks run he
 another node has their disks. The core stops a service whose disks were taken. An unknown result is only an
 alarm.
 
-Runs in: `follow` in the event loop; the thread that keeps the process (`daemon/workers/child`).
+Runs in: a thread of its own, which talks to that process in lines; `follow` in the event loop.
 """
 
 import json
 import logging
+import select
+import socket
+import subprocess
 import sys
 import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
+from typing import NamedTuple
 
 from opensvc_hb.core.model.config import Config
 from opensvc_hb.core.model.events import DisksReleased, DisksTaken, ReplicaReported
@@ -22,13 +27,19 @@ from opensvc_hb.core.model.states import HAS_DISKS, State
 from opensvc_hb.core.model.target import TargetState
 from opensvc_hb.core.storage.good_copy import may_yield, peer_stamps
 from opensvc_hb.core.storage.reservations import lost_disks
-from opensvc_hb.daemon.workers.child import Child
+from opensvc_hb.daemon.workers.errands import run_apart
+from opensvc_hb.daemon.workers.triggers import Readable
+from opensvc_hb.daemon.workers.worker import Worker
+from opensvc_hb.linux.process.child import start_program
+from opensvc_hb.linux.process.line_channel import Channel
+from opensvc_hb.linux.wakeup import poll_one
 from opensvc_hb.node.json_records import read_record
 
 log = logging.getLogger("disks")
 
 WATCHER_ARGV = (sys.executable, "-m", "opensvc_hb.agent.disk_watch")
 RESTART_AFTER_S = 5.0  # a watcher process that has exited is restarted after this time
+SEND_RETRY_S = 0.1  # the wait for room in the socket
 
 Watch = tuple[str, str, int, str]  # hb name, svcname, epoch and mode, as `agent/disk_watch` expects them
 
@@ -101,7 +112,14 @@ _REPLICA_MODES = ("copy", "old")
 _MODE_BY_STATE = {State.STARTING: "starting", State.FROZEN_STOP: "away"}
 
 
-class ReservationWatch(Child):
+class _Watcher(NamedTuple):
+    """The running process, and our end of its standard input and output."""
+
+    popen: subprocess.Popen[bytes]
+    channel: Channel
+
+
+class ReservationWatch(Worker):
     """The watch of all reserved disks of this node."""
 
     def __init__(
@@ -113,6 +131,9 @@ class ReservationWatch(Child):
         retry_s: float = RESTART_AFTER_S,  # the delay before a watcher that exited is restarted
         probe_next: Callable[[str], None] = lambda _svcname: None,  # requests a status of a service
     ) -> None:
+        self._environment = environment
+        self._argv = argv
+        self._retry_s = retry_s
         self._probe_next = probe_next
         self._put_event = put_event
         self._last_inputs: tuple[Config | None, Mapping[str, Instance]] = (None, {})
@@ -120,9 +141,9 @@ class ReservationWatch(Child):
         self._disks = WatchedDisks()
         self._last_sent: WatchedDisks | None = None  # the last request sent to the watcher process
         self._errors: Mapping[Watch, str] = {}  # a new watch reports no end of a former one's problem
-        super().__init__(
-            "reservations", argv, environment, self._next_request, self._on_report, self._on_failure, retry_s
-        )
+        self._watcher: _Watcher | None = None
+        output = Readable(lambda: (self._watcher.channel.fileno(),) if self._watcher else ())
+        super().__init__("reservations", output)
 
     def follow(self, state: NodeState) -> None:
         """Update the watched disks from the services that run here now. Never blocks."""
@@ -150,21 +171,59 @@ class ReservationWatch(Child):
 
     # -- the thread that supervises the process ---------------------------------------------------
 
-    def _next_request(self) -> bytes | None:
-        """Return the next line for the watcher process: b"" if unchanged, None if nothing is watched."""
+    def work(self) -> float | None:
         wanted_disks = self._disks
-        sent_disks = self._last_sent
-        self._last_sent = wanted_disks if wanted_disks.services else None
         if not wanted_disks.services:
+            self.finish()
             return None
-        if sent_disks is None:
+        if self._last_sent is None:
             self._errors = {}
-        return b"" if wanted_disks == sent_disks else wanted_disks.line
+        try:
+            self._watcher = self._watcher or self._start_watcher()
+        except OSError as error:
+            return self._restart_later(f"cannot be started: {error.strerror or error}")
+        channel = self._watcher.channel
+        if wanted_disks != self._last_sent:
+            self._last_sent = wanted_disks
+            channel.send_lines(wanted_disks.line)
+        channel.flush()
+        lines = channel.receive_lines()
+        for line in lines:
+            self.submit(partial(self._on_report, line))
+        if lines or not channel.at_end:
+            return SEND_RETRY_S if channel.queued_bytes else None
+        exit_code = _reap(self._watcher)
+        self._watcher = None
+        if exit_code < 0:
+            return self._restart_later(f"was killed by signal {-exit_code}")
+        return self._restart_later(f"has ended with status {exit_code}")
 
-    def _on_failure(self, reason: str) -> None:
+    def finish(self) -> None:
+        """Let the process end after its pending work. It may be slow to exit, or hang in the kernel."""
+        watcher = self._watcher
+        self._watcher = None
+        self._last_sent = None
+        if watcher is not None:
+            watcher.channel.flush(SEND_RETRY_S)
+            watcher.channel.close_write()
+            run_apart(f"end of {self.name}", partial(_reap, watcher))
+
+    def _start_watcher(self) -> _Watcher:
+        parent_socket, child_socket = socket.socketpair()
+        try:
+            with child_socket:
+                popen = start_program(self._argv, (), self._environment, child_socket.fileno())
+        except OSError:
+            parent_socket.close()
+            raise
+        return _Watcher(popen, Channel(parent_socket))
+
+    def _restart_later(self, reason: str) -> float:
         self._last_sent = None
         log.error("the disks of services: their watch %s", reason)
         self._errors = dict.fromkeys(self._disks.services, f"their watch {reason}")
+        self.pause(self._retry_s)
+        return 0.0
 
     def _on_report(self, line: bytes) -> None:
         """Process the result of a check; ignore it if its service is no longer watched."""
@@ -191,3 +250,12 @@ class ReservationWatch(Child):
             self._probe_next(str(result_json["svcname"]))
         other_problems = {other: why for other, why in self._errors.items() if other[0] != name}
         self._errors = {**other_problems, watch: detail} if detail else other_problems
+
+
+def _reap(watcher: _Watcher) -> int:
+    """Discard the process's output until it ends; return its exit code."""
+    while not watcher.channel.at_end:
+        poll_one(watcher.channel.fileno(), select.POLLIN, None)
+        watcher.channel.receive_lines()
+    watcher.channel.close()
+    return watcher.popen.wait()

@@ -22,14 +22,13 @@ journalctl --quiet --output cat OPENSVC_SVC=web
 """
 """A journald of the test's own: nobody else sees its sockets, and it ends with its namespace."""
 DAEMON = """
-import os
+import logging, os
 from opensvc_hb.daemon.journal.writer import JournalRecord
 from opensvc_hb.daemon.process.logging_setup import set_up_logging
 from opensvc_hb.daemon.notifications.entry_log import log_entry
-from opensvc_hb.daemon.process.logging_setup import Journald
 
 stream = os.fstat(2)
-set_up_logging(None, {"JOURNAL_STREAM": f"{stream.st_dev}:{stream.st_ino}"}, journald=Journald())
+set_up_logging(logging.getLogger(), 2, {"JOURNAL_STREAM": f"{stream.st_dev}:{stream.st_ino}"})
 for service in ("web", "db"):
     log_entry(JournalRecord(1.0, "", "n1", service, "state", "U12", "STOPPED -> STARTING", "take over"))
 """

@@ -48,8 +48,8 @@ def test_second_daemon_is_refused_with_pid_of_first(path, tmp_path):
         take_lock(path, tmp_path)
     assert str(caught.value) == f"a daemon (pid {os.getpid()}) already runs on {tmp_path}"
     assert path.read_text() == f"{os.getpid()}\n"
-    lock.release()
-    take_lock(path).release()
+    os.close(lock)
+    os.close(take_lock(path))
 
 
 def test_lock_of_killed_daemon_does_not_block_next_daemon(path):
@@ -66,7 +66,7 @@ def test_lock_of_killed_daemon_does_not_block_next_daemon(path):
             take_lock(path)
         assert caught.value.pid == daemon.pid
         daemon.send_signal(signal.SIGKILL)
-    take_lock(path).release()
+    os.close(take_lock(path))
 
 
 def test_command_detects_daemon_lock_without_taking_it(path):
@@ -74,7 +74,7 @@ def test_command_detects_daemon_lock_without_taking_it(path):
     lock = take_lock(path)
     for _ in range(2):
         assert client.is_locked(str(path))
-    lock.release()
+    os.close(lock)
     assert not client.is_locked(str(path))
 
 
@@ -169,19 +169,15 @@ def test_each_pid_namespace_has_its_own_boot_identity(tmp_path):
     ("output", "shutting_down"),
     [("stopping\n", True), ("running\n", False), ("degraded\n", False), ("offline\n", False), ("", False)],
 )
-def test_system_shutdown_is_detected_when_systemd_state_is_stopping(output, shutting_down):
-    asked = []
-
-    def run(argv, limit_s):
-        asked.append((argv, limit_s))
-        return output
-
-    assert shutdown_in_progress(run) is shutting_down
-    assert [argv for argv, _ in asked] == [("systemctl", "is-system-running")]
-
-
-def test_no_shutdown_is_detected_on_running_machine():
-    assert shutdown_in_progress() is False
+def test_system_shutdown_is_detected_when_systemd_state_is_stopping(
+    tmp_path, monkeypatch, output, shutting_down
+):
+    monkeypatch.setenv("PATH", str(tmp_path))
+    assert shutdown_in_progress() is False  # without systemd
+    systemctl = tmp_path / "systemctl"
+    systemctl.write_text(f'#!/bin/sh\n[ "$*" = is-system-running ] && printf "{output}"\nexit 1\n')
+    systemctl.chmod(0o755)
+    assert shutdown_in_progress() is shutting_down
 
 
 @pytest.mark.slow

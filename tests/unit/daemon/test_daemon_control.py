@@ -380,7 +380,7 @@ def test_server_stop_is_not_delayed_by_client_that_never_reads(path):
 
 
 DAEMON_WITH_CHILD = """
-import os, signal, sys, time
+import signal, subprocess, sys
 from pathlib import Path
 from opensvc_hb.daemon.control.server import ControlServer
 from opensvc_hb.daemon.process.daemon_lock import take_lock
@@ -388,8 +388,7 @@ from opensvc_hb.daemon.process.daemon_lock import take_lock
 lock = take_lock(Path(sys.argv[2]))
 server = ControlServer(Path(sys.argv[1]), lambda request, peer, reply: reply({"ok": True}))
 server.start()
-if os.fork() == 0:
-    print(os.getpid(), flush=True)  # the child lives, and has let go what it must
+print(subprocess.Popen(["sleep", "60"], close_fds=False).pid, flush=True)
 signal.pause()
 """
 

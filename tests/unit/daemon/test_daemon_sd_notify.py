@@ -132,7 +132,7 @@ def logger():
 
 def test_plain_log_line_has_time_level_name_and_text(pipe, logger):
     reading, writing = pipe
-    set_up_logging(writing, {}, logger=logger)
+    set_up_logging(logger, writing.fileno(), {})
     logger.warning("link %s is DOWN", "net")
     clock, level, rest = reading.read(4096).decode().split(" ", 2)
     assert time.strptime(clock, "%H:%M:%S")
@@ -143,7 +143,7 @@ def test_each_log_line_sent_to_journald_is_prefixed_with_its_level(pipe, logger)
     reading, writing = pipe
     status = os.fstat(writing.fileno())
     environment = {"JOURNAL_STREAM": f"{status.st_dev}:{status.st_ino}"}
-    set_up_logging(writing, environment, logger=logger)
+    set_up_logging(logger, writing.fileno(), environment)
     logger.info("service svc1 STARTED")
     assert reading.read(4096) == b"<6>opensvc_hb.test: service svc1 STARTED\n"
     try:
@@ -164,7 +164,7 @@ def test_journald_is_detected_only_if_output_stream_matches_journal_stream_varia
 
 def test_stalled_log_reader_does_not_block_daemon(pipe, logger):
     reading, writing = pipe
-    set_up_logging(writing, {}, logger=logger)
+    set_up_logging(logger, writing.fileno(), {})
     begin = time.monotonic()
     for number in range(3000):
         logger.info("line %d %s", number, "x" * 500)
@@ -182,19 +182,19 @@ def test_logging_survives_closed_log_pipe(logger):
     reader, writer = os.pipe()
     os.close(reader)
     with os.fdopen(writer, "w") as writing:
-        set_up_logging(writing, {}, logger=logger)
+        set_up_logging(logger, writing.fileno(), {})
         logger.info("to nobody")
 
 
 def test_signals_raise_and_lower_log_level(pipe, logger):
     reading, writing = pipe
-    set_up_logging(writing, {}, logger=logger)
-    change_log_level(1, logger)
+    set_up_logging(logger, writing.fileno(), {})
+    change_log_level(logger, 1)
     assert logger.level == logging.DEBUG
     assert b"log level changed from INFO to DEBUG" in reading.read(4096)
-    change_log_level(1, logger)
+    change_log_level(logger, 1)
     assert logger.level == logging.DEBUG
     for _ in LOG_LEVELS:
-        change_log_level(-1, logger)
+        change_log_level(logger, -1)
     assert logger.level == logging.ERROR
     assert reading.read(65536).splitlines()[-1].endswith(b"log level changed from ERROR to ERROR")

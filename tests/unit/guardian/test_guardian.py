@@ -393,7 +393,7 @@ def test_restarted_daemon_waits_until_guardian_finishes_stopping_service(site):
     first.order(due(STOP_SHARE))
     first.close()
     wait_for(site.stops, "the stop action")
-    keeper = GuardianSupervisor(site.root, site.environment, queue.Queue())
+    keeper = GuardianSupervisor(site.root, site.environment, queue.Queue().put)
     found = keeper.connect_or_start()
     assert found.is_stopping
     assert not keeper.await_idle(found, within_s=0.05).reports[1:], (
@@ -446,7 +446,7 @@ def test_guardian_that_is_slow_to_start_gets_more_time_at_each_try(site, monkeyp
     """No Python starts within the first limits; an overloaded machine is no different."""
     for limit, seconds in (("START_WITHIN_S", 0.002), ("EXIT_WITHIN_S", 0.001), ("CONNECT_WITHIN_S", 0.0)):
         monkeypatch.setattr(supervisor, limit, seconds)
-    keeper = GuardianSupervisor(site.root, site.environment, queue.Queue())
+    keeper = GuardianSupervisor(site.root, site.environment, queue.Queue().put)
     problems = []
     while not isinstance(found := keeper.connect_or_start(), FoundGuardian):
         problems.append(found)
@@ -456,7 +456,7 @@ def test_guardian_that_is_slow_to_start_gets_more_time_at_each_try(site, monkeyp
 
 def test_second_guardian_on_same_node_is_refused(site):
     daemon = site.daemon()
-    refused = GuardianSupervisor(site.root, site.environment, daemon.inbox)._spawn_guardian()
+    refused = GuardianSupervisor(site.root, site.environment, daemon.inbox.put)._spawn_guardian()
     assert refused == f"another guardian, process {daemon.pid}, runs already"
     assert lives(daemon.pid)
 
@@ -502,10 +502,10 @@ def test_guardian_is_not_replaced_while_daemon_lacks_file_descriptors(site):
     daemon = site.daemon()
     daemon.order(boottime() + 60)
     with short_of_descriptors():
-        problem = GuardianSupervisor(site.root, site.environment, daemon.inbox).connect_or_start()
+        problem = GuardianSupervisor(site.root, site.environment, daemon.inbox.put).connect_or_start()
     assert problem == "cannot ask for the guardian: Too many open files"
     with short_of_descriptors(room=1):  # the pipe has two ends
-        problem = GuardianSupervisor(site.root, site.environment, daemon.inbox)._spawn_guardian()
+        problem = GuardianSupervisor(site.root, site.environment, daemon.inbox.put)._spawn_guardian()
     assert problem == "cannot start the guardian: [Errno 24] Too many open files"
     assert lives(daemon.pid)
 
@@ -609,7 +609,7 @@ def older(site, first):
             found.connection.sock.close()
             return _OutdatedGuardian(found.connection.pid, "release 0", found.order, found.reports)
 
-    return OlderKeeper(site.root, site.environment, first.inbox)
+    return OlderKeeper(site.root, site.environment, first.inbox.put)
 
 
 # -- the socket ---------------------------------------------------------------------------------------

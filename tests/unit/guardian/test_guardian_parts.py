@@ -825,7 +825,7 @@ def test_guardian_keeps_watching_resources_while_service_file_is_invalid(tmp_pat
 
 @pytest.mark.slow
 def test_daemon_reports_why_guardian_is_unreachable(tmp_path):
-    keeper = GuardianSupervisor(Root(tmp_path / "nowhere"), {"PATH": "/bin"}, queue.Queue())
+    keeper = GuardianSupervisor(Root(tmp_path / "nowhere"), {"PATH": "/bin"}, queue.Queue().put)
     problem = keeper.connect_or_start()
     assert isinstance(problem, str)
     assert "No such file or directory" in problem
@@ -835,7 +835,7 @@ class FailsOnce(GuardianSupervisor):
     """Looks for a guardian, and the first time something fails that nobody thought of."""
 
     def __init__(self, found, inbox):
-        super().__init__(Root(Path("/nowhere")), {}, inbox)
+        super().__init__(Root(Path("/nowhere")), {}, inbox.put)
         self.answers = [RuntimeError("unforeseen"), found]
 
     def connect_or_start(self, *_):

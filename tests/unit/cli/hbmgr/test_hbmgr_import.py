@@ -424,7 +424,7 @@ def test_import_is_refused_while_our_daemon_runs(field):
         with pytest.raises(Refused, match="our daemon runs here: systemctl stop opensvc-hb"):
             hb_import.refuse_while_running(field.root, (), field.plan())
     finally:
-        lock.release()
+        os.close(lock)
 
 
 # -- afterwards -----------------------------------------------------------------------------

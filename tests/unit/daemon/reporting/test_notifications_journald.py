@@ -9,7 +9,7 @@ import pytest
 
 from opensvc_hb.daemon.journal.writer import JournalRecord
 from opensvc_hb.daemon.notifications import entry_log
-from opensvc_hb.daemon.process.logging_setup import Journald, set_up_logging
+from opensvc_hb.daemon.process import logging_setup
 from tests.waiting import LIMIT_S
 
 
@@ -46,7 +46,8 @@ def log(journal, monkeypatch):
         status = os.fstat(writing.fileno())
         environment = {"JOURNAL_STREAM": f"{status.st_dev}:{status.st_ino}"}
         logger = logging.Logger("monitor")
-        set_up_logging(writing, environment, logger=logger, journald=Journald(journal[1]))
+        monkeypatch.setattr(logging_setup, "JOURNALD_SOCKET", journal[1])
+        logging_setup.set_up_logging(logger, writing.fileno(), environment)
         monkeypatch.setattr(entry_log, "log", logger)
         yield logger, reading
 
