@@ -19,7 +19,7 @@ from opensvc_hb.core.lease import poison_pill, renewal, waiver
 from opensvc_hb.core.lifecycle.startup import VERIFY_LIMIT_S
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.events import CommandGiven, PeerConfirmedDead
-from opensvc_hb.core.model.instance import Freeze, Instance, Purpose, Waiter, obstacle
+from opensvc_hb.core.model.instance import Freeze, Instance, Purpose, Waiter, is_switching, obstacle
 from opensvc_hb.core.model.journal_entry import DONE_AT_ONCE, Facts
 from opensvc_hb.core.model.node_state import Liveness
 from opensvc_hb.core.model.replace import replace
@@ -87,6 +87,12 @@ def run_command(turn: Turn, event: CommandGiven) -> None:
     if event.verb in TARGET_VERBS:
         target_commands.set_target(turn, instance, event)
         return
+    goal_state = _state_on_goal(turn, instance, event.to) if event.verb is Verb.SWITCH else State.UNKNOWN
+    if goal_state in UP:
+        turn.reply(
+            event.command_id, ExitCode.DONE, f"{event.service}: already {goal_state.name} on {event.to}"
+        )
+        return
     conflict_text = _target_conflict(instance, event.verb)
     if conflict_text:
         _reply_error(turn, event, ExitCode.REFUSED, conflict_text)
@@ -117,6 +123,18 @@ def run_command(turn: Turn, event: CommandGiven) -> None:
             turn.reply(event.command_id, ExitCode.DONE, message)
             return
     _VERB_HANDLERS[event.verb](turn, turn.cancel_probe(instance), event)
+
+
+def _state_on_goal(turn: Turn, instance: Instance, goal: str) -> State:
+    """Return a service's state on the node of `switch --to`; UNKNOWN if a move may still be needed."""
+    if is_switching(instance):
+        return State.UNKNOWN
+    if goal == turn.config.node:
+        return instance.state
+    peer = turn.peers.get(goal)
+    if peer is None or peer.liveness is not Liveness.ALIVE or instance.state in _PEER_ACTIVE_STATES:
+        return State.UNKNOWN
+    return peer.state_of(instance.service) or State.UNKNOWN
 
 
 def _blocking_children(turn: Turn, instance: Instance, event: CommandGiven) -> str:
@@ -291,9 +309,6 @@ def _switch_remote(turn: Turn, instance: Instance, event: CommandGiven) -> None:
         reason = remote_switch.why_not_running(turn, name)
     elif not event.to:
         reason = f"it runs on {peer.node}; to bring it here: hbmgr switch {name} --to {turn.config.node}"
-    elif event.to == peer.node:
-        turn.reply(event.command_id, ExitCode.DONE, f"{name}: already STARTED on {peer.node}")
-        return
     else:
         reason = remote_switch.switch_obstacle(turn, instance, peer.node, event.to)
         if not reason:
@@ -317,9 +332,6 @@ def _handle_switch(turn: Turn, instance: Instance, event: CommandGiven) -> None:
         return
     if instance.state is not State.STARTED or instance.action is not None:
         _refuse_for_state(turn, instance, event)
-        return
-    if event.to == turn.config.node:
-        turn.reply(event.command_id, ExitCode.DONE, f"{event.service}: already STARTED on {event.to}")
         return
     state = turn.current()
     name = instance.service
@@ -384,7 +396,7 @@ def _handle_giveback(turn: Turn, instance: Instance, event: CommandGiven) -> Non
     node = (
         remote_switch.requested_node(turn, name) or choose_node(state, group, better_nodes, event.force).node
     )
-    if node:
+    if node and node != owner:
         _handle_switch(turn, instance, replace(switch, to=node))
         return
     earlier_nodes = takewhile(lambda other: other != owner, turn.config.services[name].nodes)

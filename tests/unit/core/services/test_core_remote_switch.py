@@ -52,6 +52,10 @@ def stops(effects):
     [
         (State.STOPPED, State.STARTED, "deb2", ExitCode.DONE, "already STARTED on deb2"),
         (State.STARTED, State.STOPPED, "deb1", ExitCode.DONE, "already STARTED on deb1"),
+        (State.FROZEN_START, State.FROZEN_STOP, "deb1", ExitCode.DONE, "already FROZEN_START on deb1"),
+        (State.FROZEN_STOP, State.FROZEN_START, "deb2", ExitCode.DONE, "already FROZEN_START on deb2"),
+        (State.START_FAILED, State.STARTED, "deb2", ExitCode.DONE, "already STARTED on deb2"),
+        (State.STOPPING, State.STARTED, "deb2", ExitCode.REFUSED, "its stop action is running"),
         (State.STOPPED, State.STARTED, "", ExitCode.REFUSED, "hbmgr switch svc1 --to deb1"),
         (State.STOPPED, State.STARTED, "deb9", ExitCode.REFUSED, "deb9 is no other node of it"),
         (State.FROZEN_STOP, State.STARTED, "deb1", ExitCode.REFUSED, "unfreeze it first"),
