@@ -3,6 +3,9 @@
 import re
 import textwrap
 
+from opensvc_hb.cli.command_end import for_caller
+
+MAX_COLS = 80
 # Inside a sentence, a command or a line for a file stands between pairs of spaces.
 _SET_OFF = r"(?<=\S  )\S(?:\S| (?! ))*(?=  \S)"
 # At the end of a clause, a short command follows a colon. The limit keeps out most sentences about a command.
@@ -17,6 +20,12 @@ def wrap_sentence(text: str, width: int, later_indent: str = "") -> list[str]:
         _marked(text), width, subsequent_indent=later_indent, break_on_hyphens=False, break_long_words=False
     )
     return [line.replace(_UNBROKEN_SPACE, " ") for line in lines] or [""]
+
+
+def wrap_lines(line_prefix: str, indent: int, text: str) -> list[str]:
+    """Return `line_prefix` and `text` wrapped, later lines indented; `line_prefix` may hold colour codes."""
+    lines = wrap_sentence(for_caller(text), MAX_COLS - indent)
+    return [line_prefix + lines[0], *(" " * indent + line for line in lines[1:])]
 
 
 def unbroken_words(text: str) -> list[str]:

@@ -7,7 +7,7 @@ import re
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager
-from typing import TextIO
+from typing import Any, TextIO
 
 from opensvc_hb.cli.command_end import for_caller
 from opensvc_hb.errors import ExitCode, HbError, WrongInvocation
@@ -37,7 +37,7 @@ def print_json(value: object) -> None:
 def send_order(
     options: argparse.Namespace,
     root: Root,
-    message: Mapping[str, object],
+    message: Mapping[str, Any],
     progress: AbstractContextManager[None] | None = None,
     watch: Watch | None = None,
 ) -> ExitCode:
@@ -46,6 +46,8 @@ def send_order(
         daemon_reply = query_daemon(root, message, COMMAND_LIMIT_S)
     exit_code = ExitCode(int(daemon_reply.get("code", 0 if daemon_reply.get("ok") else 1)))
     reply_text = str(daemon_reply.get("text") or daemon_reply.get("error") or "")
+    if exit_code is ExitCode.NOT_RUNNING:
+        reply_text = missing_heartbeat_text(root, message.get("services") or ()) or reply_text
     if options.format != "json" and reply_text:
         print_text(reply_text, sys.stdout if exit_code is ExitCode.DONE else sys.stderr)
     failures: Sequence[str] = ()
@@ -57,6 +59,23 @@ def send_order(
     elif failures:
         print_text("\n".join(failures), sys.stderr)
     return exit_code
+
+
+def missing_heartbeat_text(root: Root, names: Sequence[str]) -> str | None:
+    """Explain a name that the daemon does not know only because its file lacks the section."""
+    from opensvc_hb.agent.config.names import service_file
+    from opensvc_hb.agent.config.sections import KEYS
+    from opensvc_hb.parsing.ini import read
+
+    for name in names:
+        with contextlib.suppress(HbError):  # it has no file, or an invalid one
+            path = service_file(root, name)
+            has_section = any(section.startswith("hb#") for section in read(path, known=KEYS).sections)
+            # A line in hb/services can take the section's place.
+            if not has_section and not query_daemon(root, {"request": "instance", "service": name}).get("ok"):
+                remedy = "add that section, with type = OpenHA"
+                return f"{name}: {path} has no [hb#0], so the cluster does not manage it: {remedy}"
+    return None
 
 
 def print_text(text: str, stream: TextIO) -> None:

@@ -37,5 +37,5 @@ def test_daemon_status_contains_every_key_of_its_declared_type():
 
 
 def test_service_status_shows_only_config_errors_of_its_own_file():
-    texts = [alarm["text"] for alarm in _filter_services(document(), ["svc1"])["alarms"]]
+    texts = [alarm["text"] for alarm in _filter_services(None, document(), ["svc1"])["alarms"]]
     assert [text for text in texts if ".env:" in text] == [ERRORS.services[0].line]

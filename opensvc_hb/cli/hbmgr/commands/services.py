@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from opensvc_hb.agent.support.progress import activity
 from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_more_services, add_reason, add_value
-from opensvc_hb.cli.hbmgr.asking import Watch, send_order, service_names
+from opensvc_hb.cli.hbmgr.asking import Watch, missing_heartbeat_text, send_order, service_names
 from opensvc_hb.cli.hbmgr.commands.first_start import prepare_first_start, require_safe_first_start
 from opensvc_hb.cli.hbmgr.commands.orders import (
     explain,
@@ -22,7 +22,6 @@ from opensvc_hb.errors import ExitCode, WrongInvocation
 from opensvc_hb.linux.tracking import mount_flag
 from opensvc_hb.node.daemon_queries import DaemonRefused, query_daemon, query_status
 from opensvc_hb.node.paths import Root
-from opensvc_hb.node.status_types import NodeStatus
 from opensvc_hb.node.stored_plans import unfinished_removal
 
 _STOP_VERBS = ("off", "stop", "freeze-stop")
@@ -33,7 +32,7 @@ def _run_verb(options: argparse.Namespace, node_root: Root) -> ExitCode:
         raise WrongInvocation(f"{options.command}: name SVC[,SVC...], or --all")
     services = None if options.all else service_names(options)
     if services and options.more_services:
-        _require_services(options.command, services, query_status(node_root))
+        _require_services(node_root, options.command, services)
     message = {"request": "command", "verb": options.command, "services": services}
     message.update(force=options.force, reason=options.reason)
     if options.command == "retry":
@@ -83,17 +82,17 @@ def _move_trial(node_root: Root, services: Sequence[str] | None) -> Watch:
     return watch
 
 
-def _require_services(verb: str, names: Sequence[str], status: NodeStatus) -> None:
+def _require_services(root: Root, verb: str, names: Sequence[str]) -> None:
     """Refuse the whole order if a word is no service: `stop web n2` must not stop web on this node."""
+    status = query_status(root)
     known = {*status["services"], *(service["service"] for service in status["services"].values())}
     services = ",".join(name for name in names if name in known) or "SVC"
     for name in reversed(names):
         if name in known:
             continue
         if name.lower() not in (status["node"], *status["peers"]):
-            raise WrongInvocation(
-                f"{verb}: '{name}' is no service here, so nothing was done: see hbmgr status"
-            )
+            problem = f"'{name}' is no service here, so nothing was done: see hbmgr status"
+            raise WrongInvocation(f"{verb}: {missing_heartbeat_text(root, [name]) or problem}")
         if verb == "switch":
             raise WrongInvocation(
                 f"switch: {name} is a node; did you mean: hbmgr switch {services} --to {name}"

@@ -8,8 +8,9 @@ import sys
 from collections.abc import Sequence
 
 from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_more_services, add_value, as_seconds
-from opensvc_hb.cli.hbmgr.asking import print_json, print_result, service_names
-from opensvc_hb.cli.hbmgr.text import use_colours, wrap_lines
+from opensvc_hb.cli.hbmgr.asking import missing_heartbeat_text, print_json, print_result, service_names
+from opensvc_hb.cli.hbmgr.text import use_colours
+from opensvc_hb.cli.wrapping import wrap_lines
 from opensvc_hb.errors import ExitCode, NotFound, WrongInvocation
 from opensvc_hb.linux.tracking import mount_flag
 from opensvc_hb.node.daemon_queries import query_daemon, query_status, stale_daemon_text
@@ -95,7 +96,7 @@ def mount_notes(root: Root, status: NodeStatus) -> str:
 def _query_status(root: Root, requested_names: Sequence[str] | None) -> NodeStatus:
     status = query_status(root)
     if requested_names is not None:
-        status = _filter_services(status, requested_names)
+        status = _filter_services(root, status, requested_names)
     return status
 
 
@@ -122,7 +123,7 @@ def _run_watch(options: argparse.Namespace, root: Root, requested_names: Sequenc
     return ExitCode.DONE
 
 
-def _filter_services(status: NodeStatus, requested_names: Sequence[str]) -> NodeStatus:
+def _filter_services(root: Root, status: NodeStatus, requested_names: Sequence[str]) -> NodeStatus:
     """Reduce a status document to the wanted services, given by heartbeat name or service name."""
     services = status["services"]
     names = {name: name for name in services}
@@ -130,7 +131,8 @@ def _filter_services(status: NodeStatus, requested_names: Sequence[str]) -> Node
     bad_names = [name for name in requested_names if name not in names]
     if bad_names:
         known_names = ", ".join(sorted(names)) or "none"
-        raise NotFound(f"{', '.join(bad_names)}: no such service here (have {known_names})")
+        problem = f"{', '.join(bad_names)}: no such service here (have {known_names})"
+        raise NotFound(missing_heartbeat_text(root, bad_names) or problem)
     chosen_services = {names[name] for name in requested_names}
     matching_names = {name for name in names if names[name] in chosen_services}
 

@@ -1,10 +1,11 @@
-"""`hbmgr on` after an interrupted `hbmgr remove` names the command that finishes the removal."""
+"""`hbmgr on` says why it starts nothing: an interrupted `hbmgr remove`, or a file without [hb#0]."""
 
 import contextlib
 import json
 
 import pytest
 
+from opensvc_hb.cli.hbmgr import asking
 from opensvc_hb.cli.hbmgr.arguments import make_parser
 from opensvc_hb.cli.hbmgr.commands import orders, services
 from opensvc_hb.errors import ExitCode
@@ -54,3 +55,23 @@ def test_failed_on_names_the_removal_of_another_node(tmp_path, monkeypatch, caps
     assert turn_on(Root(tmp_path / "n2"), monkeypatch, ExitCode.FAILED) is ExitCode.FAILED
     line = "on n1: web: hbmgr remove has not finished; to continue it: hbmgr remove web"
     assert capsys.readouterr().err.splitlines() == [line]
+
+
+@pytest.mark.parametrize(
+    ("text", "is_known", "reason"),
+    [
+        ("[app#1]\n", False, "web.env has no [hb#0], so the cluster does not manage it: add that section"),
+        ("[app#1]\n", True, "typo: no such service"),
+        ("[hb#0]\n", False, "typo: no such service"),
+    ],
+)
+def test_on_names_the_section_that_a_file_lacks(tmp_path, monkeypatch, capsys, text, is_known, reason):
+    root = Root(tmp_path)
+    root.etc.mkdir(parents=True)
+    (root.etc / "web.env").write_text(text)
+    answers = {"command": {"code": 3, "error": "typo: no such service"}, "instance": {"ok": is_known}}
+    monkeypatch.setattr(asking, "query_daemon", lambda _root, message, *_: answers[message["request"]])
+    monkeypatch.setattr(services, "order_progress", lambda *_: contextlib.nullcontext())
+    options = make_parser(["on"]).parse_args(["on", "typo,web"])
+    assert services._run_verb(options, root) is ExitCode.NOT_RUNNING
+    assert reason in capsys.readouterr().err
