@@ -11,11 +11,12 @@ from opensvc_hb.cli.hbmgr.arguments import make_parser
 from opensvc_hb.cli.hbmgr.check.guard_test import result_lines
 from opensvc_hb.cli.hbmgr.check.guards import GuardResult, GuardStep, GuardVerdict
 from opensvc_hb.cli.hbmgr.command import run
+from opensvc_hb.cli.hbmgr.history.events import events_text
 from opensvc_hb.cli.hbmgr.history.lines import history_lines
 from opensvc_hb.cli.hbmgr.status.live import live_lines
 from opensvc_hb.cli.hbmgr.status.overview import status_text
 from opensvc_hb.cli.hbmgr.status.service_page import service_page
-from opensvc_hb.cli.hbmgr.text import events_text, links_text, services_lines
+from opensvc_hb.cli.hbmgr.text import links_text, services_lines
 from opensvc_hb.core.model.config import Config, Link, LinkType, Policies, Service
 from opensvc_hb.core.model.node_state import Lease, Liveness
 from opensvc_hb.core.model.states import ActionVerb, Verb

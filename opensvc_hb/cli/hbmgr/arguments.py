@@ -4,7 +4,6 @@ Options may come before or after the command. An unknown word gets a suggestion.
 """
 
 import argparse
-import difflib
 import textwrap
 from collections.abc import Callable, Collection, Mapping, Sequence
 from importlib import import_module
@@ -235,6 +234,8 @@ def reorder_arguments(argv: Sequence[str], command_names: Collection[str]) -> li
 
 
 def _suggest_command(word: str, args_after: Sequence[str], commands: Collection[str]) -> str:
+    import difflib
+
     # A service may have the name of a command, as `web` has.
     resembles_command = word in SYNONYMS or bool(difflib.get_close_matches(word, sorted(commands), 1, 0.8))
     if args_after and args_after[0] in commands and not resembles_command:

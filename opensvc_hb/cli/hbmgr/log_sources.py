@@ -8,6 +8,7 @@ import sys
 from collections.abc import Iterator, Mapping, Sequence
 from typing import cast
 
+from opensvc_hb.agent.adapters.proven_loader import ProvenLoader
 from opensvc_hb.agent.config.names import NoSuchServiceError
 from opensvc_hb.agent.config.script_lines import find_script_service
 from opensvc_hb.agent.service.holdings import service_holdings
@@ -20,6 +21,7 @@ from opensvc_hb.linux.containers.declared import Containers
 from opensvc_hb.linux.process.programs import STDOUT, Program
 from opensvc_hb.node.installed_agent import choose_agent
 from opensvc_hb.node.ownership import CONTAINER_KINDS, UNIT_KINDS, HoldingKind
+from opensvc_hb.node.paths import Root
 from opensvc_hb.parsing.printable import sanitize
 
 READ_BYTES = 65536  # a longer line is printed in parts
@@ -27,21 +29,27 @@ READ_BYTES = 65536  # a longer line is printed in parts
 Commands = Mapping[str, Sequence[str]]  # by the label of each log, the program that prints it
 
 
-def log_commands(loader: Loader, svcname: str, line_count: int, follows: bool) -> Commands:
+def log_commands(root: Root, node: str, svcname: str, line_count: int, follows: bool) -> Commands:
     """Return our own log first. If the service's file or its engine fails, return the logs that are known."""
     count = str(line_count)
     follow = ["--follow"] * follows
     tail = ["tail", "-n", count, *["-F"] * follows]
-    own_log = loader.root.log / f"{svcname}.log"
+    own_log = root.log / f"{svcname}.log"
     commands = {"cluster": [*tail, str(own_log)]} if follows or own_log.exists() else {}
-    output_log = loader.root.log / OUTPUT_FOLDER / own_log.name
+    output_log = root.log / OUTPUT_FOLDER / own_log.name
     if output_log.exists():
         commands["output"] = [*tail, str(output_log)]
-    if find_script_service(loader.root, svcname) is not None:
+    if find_script_service(root, svcname) is not None:
         return commands
-    agent = choose_agent(loader.root).active
+    agent = choose_agent(root).active
     if agent is not None and agent.log_file(svcname).is_file():
         commands["agent"] = [*tail, str(agent.log_file(svcname))]
+    if agent is None:
+        loader: Loader = ProvenLoader(root, node)
+    else:  # the embedded agent's logs come sooner without these modules
+        from opensvc_hb.agent.adapters.installed_loader import agents_loader
+
+        loader = agents_loader(root, node)
     try:
         service = loader.running(svcname)
         for member in service.of_group("app"):

@@ -1,16 +1,13 @@
 """What hbmgr prints for people: within 80 columns, alarms first. Documents in, text out."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Sequence
 from datetime import tzinfo
-from typing import TYPE_CHECKING
 
 from opensvc_hb.cli.command_end import for_caller
-from opensvc_hb.cli.hbmgr.peer_text import peer_text, readable_record
-from opensvc_hb.cli.wrapping import wrap_sentence
+from opensvc_hb.cli.hbmgr.peer_text import peer_text
+from opensvc_hb.cli.wrapping import MAX_COLS, wrap_lines
 from opensvc_hb.client import sudo_user
 from opensvc_hb.core.model.states import FROZEN_BY_AGENT, RESOURCE_UP_RULE
 from opensvc_hb.node import status_types as st
@@ -20,10 +17,6 @@ from opensvc_hb.node.findings import WELL, entries_of, verdict_of
 from opensvc_hb.parsing.printable import duration_text, escape_document
 from opensvc_hb.parsing.times import local_text
 
-if TYPE_CHECKING:  # importing this at run time would slow down `hbmgr status`
-    from opensvc_hb.core.model.journal_entry import JournalRecord
-
-MAX_COLS = 80
 # The label of a booting node's first message. The daemon counts it as rejected, but it is harmless.
 NAME_QUERY = "call of a machine just switched on"
 
@@ -106,12 +99,6 @@ def node_lines(document: st.NodeStatus) -> list[str]:
 
 def _colourize(text: str, colour: str, colours: bool) -> str:
     return f"{colour}{text}{_RESET}" if colours and colour else text
-
-
-def wrap_lines(line_prefix: str, indent: int, text: str) -> list[str]:
-    """Return `line_prefix` and `text` wrapped, later lines indented; `line_prefix` may hold colour codes."""
-    lines = wrap_sentence(for_caller(text), MAX_COLS - indent)
-    return [line_prefix + lines[0], *(" " * indent + line for line in lines[1:])]
 
 
 def colour_state(padded_state: str, colours: bool) -> str:
@@ -344,23 +331,6 @@ def links_text(links: Sequence[st.LinkStatus], colours: bool = False) -> str:
         if link["note"]:
             stat_texts.append(str(link["note"]))
         lines += wrap_lines("    ", 4, ", ".join(stat_texts))
-    return "\n".join(lines) + "\n" if lines else ""
-
-
-def events_text(entries: Sequence[JournalRecord], zone: tzinfo | None = None) -> str:
-    """Format journal entries, oldest first, each with its text, rule, reason and inputs."""
-    lines: list[str] = []
-    for entry in map(readable_record, entries):
-        rule = f" [{entry.rule}]" if entry.rule else ""
-        subject = f"{entry.service}: " if entry.service else ""
-        lines += wrap_lines(
-            "", 4, f"{local_text(entry.wall, zone, with_ms=True)} {entry.node} {subject}{entry.text}{rule}"
-        )
-        if entry.reason:
-            lines += wrap_lines("    ", 4, entry.reason)
-        inputs = dict(entry.inputs)
-        if inputs:
-            lines += wrap_lines("    ", 4, "; ".join(f"{name} {value}" for name, value in inputs.items()))
     return "\n".join(lines) + "\n" if lines else ""
 
 

@@ -1,7 +1,7 @@
 """What a terminal shows can be pasted."""
 
 from opensvc_hb.cli.hbmgr.asking import wrap_text
-from opensvc_hb.cli.hbmgr.text import wrap_lines
+from opensvc_hb.cli.wrapping import wrap_lines
 
 VOLUME = f"/var/lib/docker/volumes/{'f' * 64}/_data"
 

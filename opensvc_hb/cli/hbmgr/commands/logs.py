@@ -4,13 +4,10 @@ import argparse
 import sys
 
 from opensvc_hb.admin.errors import must_be_root
-from opensvc_hb.agent.adapters.installed_loader import agents_loader
 from opensvc_hb.cli.hbmgr.arguments import Command, add_flag, add_value, as_count
 from opensvc_hb.cli.hbmgr.commands.running_node import locate, run_there
-from opensvc_hb.cli.hbmgr.log_sources import log_commands, print_logs
 from opensvc_hb.client import DaemonError
 from opensvc_hb.errors import ExitCode, WrongInvocation
-from opensvc_hb.links.cluster_files import read_nodes
 from opensvc_hb.node.paths import Root, node_name
 
 
@@ -25,10 +22,14 @@ def _show_logs(options: argparse.Namespace, root: Root) -> ExitCode:
         remark = "" if nodes else "; no node is known to run it, and --node chooses another one"
         print(f"logs of {options.service} on {node}{remark}", file=sys.stderr, flush=True)
     if node != node_name():
+        from opensvc_hb.links.cluster_files import read_nodes
+
         if node not in read_nodes(root.hb / "nodes"):
             raise WrongInvocation(f"logs: '{node}' is no node of this cluster: see hbmgr status")
         return run_there(node, options, [f"--lines={options.lines}", *["--follow"] * options.follow])
-    commands = log_commands(agents_loader(root, node), svcname, options.lines, options.follow)
+    from opensvc_hb.cli.hbmgr.log_sources import log_commands, print_logs  # it loads the agent
+
+    commands = log_commands(root, node, svcname, options.lines, options.follow)
     if not commands:
         print(f"{options.service} has no log on {node}", file=sys.stderr)
     return print_logs(commands, options.follow, as_json=options.format == "json")

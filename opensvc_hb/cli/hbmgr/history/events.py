@@ -8,18 +8,19 @@ import json
 import os
 import sys
 from collections.abc import Container, Iterable, Sequence
-from datetime import UTC, datetime
+from datetime import UTC, datetime, tzinfo
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
 
 from opensvc_hb.cli.following import follow_file
 from opensvc_hb.cli.hbmgr.arguments import Command, add_file, add_flag, add_value, as_count
 from opensvc_hb.cli.hbmgr.asking import print_json
-from opensvc_hb.cli.hbmgr.text import events_text
+from opensvc_hb.cli.hbmgr.peer_text import readable_record
+from opensvc_hb.cli.wrapping import wrap_lines
 from opensvc_hb.errors import ExitCode, HbError, NotFound, WrongInvocation
 from opensvc_hb.node.daemon_queries import query_daemon, query_status
 from opensvc_hb.node.paths import Root
-from opensvc_hb.parsing.times import parse_since, parse_timestamp
+from opensvc_hb.parsing.times import local_text, parse_since, parse_timestamp
 
 if TYPE_CHECKING:
     from opensvc_hb.core.model.journal_entry import JournalRecord
@@ -143,6 +144,23 @@ def _print(entries: Sequence[JournalRecord], as_json: bool) -> None:
     else:
         sys.stdout.write(events_text(entries))
     sys.stdout.flush()
+
+
+def events_text(entries: Sequence[JournalRecord], zone: tzinfo | None = None) -> str:
+    """Format journal entries, oldest first, each with its text, rule, reason and inputs."""
+    lines: list[str] = []
+    for entry in map(readable_record, entries):
+        rule = f" [{entry.rule}]" if entry.rule else ""
+        subject = f"{entry.service}: " if entry.service else ""
+        lines += wrap_lines(
+            "", 4, f"{local_text(entry.wall, zone, with_ms=True)} {entry.node} {subject}{entry.text}{rule}"
+        )
+        if entry.reason:
+            lines += wrap_lines("    ", 4, entry.reason)
+        inputs = dict(entry.inputs)
+        if inputs:
+            lines += wrap_lines("    ", 4, "; ".join(f"{name} {value}" for name, value in inputs.items()))
+    return "\n".join(lines) + "\n" if lines else ""
 
 
 def parse_since_option(command: str, text: str, now: datetime) -> datetime:

@@ -13,7 +13,8 @@ from typing import TYPE_CHECKING
 from opensvc_hb.cli.hbmgr.history.journals import Journals
 from opensvc_hb.cli.hbmgr.history.lines import away_text, clock_text, local_moment
 from opensvc_hb.cli.hbmgr.history.story import Story, last_move
-from opensvc_hb.cli.hbmgr.text import MAX_COLS, detail_texts, findings_lines, wrap_lines
+from opensvc_hb.cli.hbmgr.text import detail_texts, findings_lines
+from opensvc_hb.cli.wrapping import MAX_COLS, wrap_lines
 from opensvc_hb.errors import NotFound
 from opensvc_hb.node.findings import findings_of, is_alarm
 from opensvc_hb.node.status_types import NodeStatus, states_of

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from datetime import UTC, datetime, tzinfo
 from typing import NamedTuple
 
-from opensvc_hb.cli.hbmgr.text import MAX_COLS
+from opensvc_hb.cli.wrapping import MAX_COLS
 from opensvc_hb.core.reporting.history import History, Moment, Outage, OutageKind
 from opensvc_hb.parsing.printable import duration_text, sanitize
 

@@ -14,8 +14,8 @@ from opensvc_hb.cli.hbmgr.text import (
     node_lines,
     services_lines,
     verdict_lines,
-    wrap_lines,
 )
+from opensvc_hb.cli.wrapping import wrap_lines
 from opensvc_hb.node.finding.entries import Entry, names_text
 from opensvc_hb.node.findings import WELL, entries_of, remarks_of, verdict_of
 from opensvc_hb.node.status_types import NodeStatus

@@ -7,15 +7,14 @@ from typing import Any
 
 from opensvc_hb.cli.command_end import for_caller
 from opensvc_hb.cli.hbmgr.text import (
-    MAX_COLS,
     colour_state,
     findings_lines,
     links_lines,
     node_lines,
     services_lines,
     shown_links,
-    wrap_lines,
 )
+from opensvc_hb.cli.wrapping import MAX_COLS, wrap_lines
 from opensvc_hb.node.status_types import InstanceStatus, NodeStatus
 from opensvc_hb.parsing.printable import duration_text, escape_document
 

@@ -6,7 +6,6 @@ from types import SimpleNamespace
 import pytest
 
 from opensvc_hb.agent.config.names import NoSuchServiceError
-from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.cli.hbmgr import log_sources
 from opensvc_hb.errors import ExitCode
 from opensvc_hb.node.installed_agent import find_agent
@@ -16,34 +15,34 @@ from tests.lab.agents.trees import make_tree
 
 
 @pytest.fixture
-def loader(tmp_path):
+def root(tmp_path):
     root = Root(tmp_path)
     for folder in (root.etc, root.log):
         folder.mkdir(parents=True)
     (root.etc / "web.env").write_text("[DEFAULT]\nnodes = n1\nservice_type = DEV\n")
     (root.log / "web.log").touch()
-    return Loader(root, "n1")
+    return root
 
 
-def test_units_and_containers_are_read_by_their_managers(loader, monkeypatch):
+def test_units_and_containers_are_read_by_their_managers(root, monkeypatch):
     holdings = [Holding(HoldingKind.UNIT, "nginx.service"), Holding(HoldingKind.PROJECT, "shop")]
     engine = SimpleNamespace(existing=lambda: [SimpleNamespace(name="shop-db-1", engine="podman")])
     monkeypatch.setattr(log_sources, "service_holdings", lambda _service: holdings)
     monkeypatch.setattr(log_sources, "Containers", lambda *_arguments: engine)
-    commands = log_sources.log_commands(loader, "web", 5, follows=True)
+    commands = log_sources.log_commands(root, "n1", "web", 5, follows=True)
     assert {label: " ".join(argv) for label, argv in commands.items()} == {
-        "cluster": f"tail -n 5 -F {loader.root.log}/web.log",
+        "cluster": f"tail -n 5 -F {root.log}/web.log",
         "nginx.service": "journalctl --quiet --no-pager --unit=nginx.service -n 5 --follow",
         "shop-db-1": "podman logs --timestamps --tail 5 --follow shop-db-1",
     }
 
 
-def test_damaged_file_leaves_our_own_log_and_an_unknown_name_is_an_error(loader, capsys):
-    (loader.root.etc / "web.env").write_text("[DEFAULT\n")
-    assert list(log_sources.log_commands(loader, "web", 5, follows=False)) == ["cluster"]
+def test_damaged_file_leaves_our_own_log_and_an_unknown_name_is_an_error(root, capsys):
+    (root.etc / "web.env").write_text("[DEFAULT\n")
+    assert list(log_sources.log_commands(root, "n1", "web", 5, follows=False)) == ["cluster"]
     assert "may be missing" in capsys.readouterr().err
     with pytest.raises(NoSuchServiceError):
-        log_sources.log_commands(loader, "other", 5, follows=False)
+        log_sources.log_commands(root, "n1", "other", 5, follows=False)
 
 
 @pytest.mark.parametrize("follows", [False, True])

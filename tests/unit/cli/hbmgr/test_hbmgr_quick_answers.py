@@ -41,8 +41,17 @@ def test_events_reads_the_whole_journal_only_if_its_end_has_too_few_entries(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("module", ["history.lines", "history.events", "commands.check"])
-def test_first_output_waits_neither_for_the_agent_nor_for_the_state_of_the_core(module):
+@pytest.mark.parametrize(
+    ("module", "unneeded"),
+    [
+        ("history.events", "node.findings"),
+        ("report.command", "node.findings"),
+        ("commands.logs", "agent.service.loader"),
+        ("commands.check", "agent.service.loader"),
+    ],
+)
+def test_first_output_waits_neither_for_the_agent_nor_for_the_state_of_the_core(module, unneeded):
     code = f"import sys, opensvc_hb.cli.hbmgr.{module}; print(*sys.modules)"
     loaded = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout
-    assert not {"opensvc_hb.core.model.node_state", "opensvc_hb.agent.adapters.node"} & set(loaded.split())
+    for name in ("core.model.node_state", "agent.adapters.node", unneeded):
+        assert f"opensvc_hb.{name}" not in loaded.split()
