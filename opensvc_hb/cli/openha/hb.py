@@ -17,7 +17,6 @@ from opensvc_hb.cli.openha.console import Command, command_environment, run_comm
 from opensvc_hb.cli.openha.monitor_file import THIS_MACHINE, LinkArgs, LinkRefused, Machine
 from opensvc_hb.cli.openha.tables import links_table
 from opensvc_hb.cli.openha.usage import hb_usage
-from opensvc_hb.cli.openha.view import links_view
 from opensvc_hb.client import DaemonError
 from opensvc_hb.errors import HbError
 
@@ -77,7 +76,7 @@ class HbCommand(Command):
             return self.complain(f"unable to open {monitor_path}", code=0)
         if not answer.get("ok"):
             return self.complain(answer.get("error"), code=0)
-        table_text = links_table(links_view(answer["status"]), self.wall_clock())
+        table_text = links_table(answer["status"]["links"], self.wall_clock())
         if table_text:
             self.console.show(table_text)
         return 0

@@ -12,12 +12,12 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from opensvc_hb.cli.openha.console import DaemonQuery
-from opensvc_hb.cli.openha.view import LinkView, links_view
 from opensvc_hb.client import DaemonError, is_locked
 from opensvc_hb.core.model.config import LinkType
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.kernel_files import bytes_of
 from opensvc_hb.node.paths import Root
+from opensvc_hb.node.status_types import LinkStatus
 
 PS_HEADER = "UID          PID    PPID  C STIME TTY          TIME CMD"
 BINARIES_DIR = "/usr/lib/openha/bin"  # where OpenHA's FHS packages have their programs; EZ_BIN overrides
@@ -109,27 +109,27 @@ def _thread_facts(pid: int, thread_id: int, booted_at: float) -> ThreadInfo | No
     )
 
 
-def thread_name(link: LinkView) -> str:
+def thread_name(link: LinkStatus) -> str:
     """Return the kernel's name for a link's thread."""
-    name = f"{link.type}{_SIGN_BY_ROLE[link.role]}{Path(link.device).name}"
+    name = f"{link['type']}{_SIGN_BY_ROLE[link['role']]}{Path(link['device']).name}"
     return name.encode()[:_THREAD_NAME_BYTES].decode(errors="replace")
 
 
-def program_command(link: LinkView) -> str:
+def program_command(link: LinkStatus) -> str:
     """Return OpenHA's program and arguments for a link."""
-    argv = [_PROGRAM_BY_ROLE[link.role] + _TYPE_SUFFIXES[link.type], link.device, link.address]
-    argv += [str(link.port)] if link.port else []
-    argv += [f"{link.timeout_s:g}"] if link.role == "listener" else []
+    argv = [_PROGRAM_BY_ROLE[link["role"]] + _TYPE_SUFFIXES[link["type"]], link["device"], link["address"]]
+    argv += [str(link["port"])] if link["port"] else []
+    argv += [f"{link['timeout_s']:g}"] if link["role"] == "listener" else []
     return " ".join(argv)
 
 
 def named_threads(
-    threads: Sequence[ThreadInfo], pid: int, links: Sequence[LinkView]
+    threads: Sequence[ThreadInfo], pid: int, links: Sequence[LinkStatus]
 ) -> list[tuple[ThreadInfo, str]]:
     """Return the links' threads, then the monitor's thread, each with the command to show for it."""
     # The kernel truncates thread names, so two links may share one; their threads were created in the order
     # of the monitor file. A link that the daemon did not report is shown by its thread's name.
-    unmatched_links: list[LinkView] = list(links)
+    unmatched_links: list[LinkStatus] = list(links)
     thread_names = []
     for thread in threads:
         if thread.thread_id == pid or not _is_link_thread(thread.name):
@@ -145,7 +145,7 @@ def _is_link_thread(name: str) -> bool:
     return any(name.startswith(f"{kind}{sign}") for kind in _TYPE_SUFFIXES for sign in _SIGN_BY_ROLE.values())
 
 
-def ps_ef_lines(daemon: DaemonInfo, links: Sequence[LinkView], binaries_dir: str) -> list[str]:
+def ps_ef_lines(daemon: DaemonInfo, links: Sequence[LinkStatus], binaries_dir: str) -> list[str]:
     """Return lines in the columns of `ps -ef`, without their header."""
     lines = []
     for thread, command in named_threads(daemon.threads, daemon.pid, links):
@@ -159,7 +159,7 @@ def ps_ef_lines(daemon: DaemonInfo, links: Sequence[LinkView], binaries_dir: str
     return lines
 
 
-def ps_aux_lines(daemon: DaemonInfo, links: Sequence[LinkView], binaries_dir: str) -> list[str]:
+def ps_aux_lines(daemon: DaemonInfo, links: Sequence[LinkStatus], binaries_dir: str) -> list[str]:
     """Return lines in the columns of `ps auxww`, without a header."""
     lines = []
     for thread, command in named_threads(daemon.threads, daemon.pid, links):
@@ -183,13 +183,13 @@ def _stime_text(thread: ThreadInfo, age_s: float) -> str:
     return time.strftime("%H:%M" if age_s < 86400 else "%b%d", start_time)
 
 
-def query_links(ask_daemon: DaemonQuery) -> tuple[LinkView, ...]:
+def query_links(ask_daemon: DaemonQuery) -> Sequence[LinkStatus]:
     """Return the daemon's links; () if the daemon does not answer in time."""
     try:
         answer = ask_daemon({"request": "status"}, QUERY_LIMIT_S)
     except DaemonError:
         return ()
-    return links_view(answer["status"]) if answer.get("ok") else ()
+    return answer["status"]["links"] if answer.get("ok") else ()
 
 
 def binaries_directory(environment: Mapping[str, str] = os.environ) -> str:

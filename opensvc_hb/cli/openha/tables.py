@@ -7,7 +7,8 @@ the long one with two.
 import time
 from collections.abc import Sequence
 
-from opensvc_hb.cli.openha.view import LinkView, ServiceView
+from opensvc_hb.cli.openha.view import ServiceView
+from opensvc_hb.node.status_types import LinkStatus
 
 _ROW_FMT = "{:<16} {:<16} {:<14} {:<16} {:<14}"
 
@@ -40,14 +41,14 @@ def info_lines(service: ServiceView, node: str) -> str:
     return "\n".join(lines)
 
 
-def links_table(links: Sequence[LinkView], wall_now: float) -> str:
+def links_table(links: Sequence[LinkStatus], wall_now: float) -> str:
     """Return what `hb -s` prints."""
     lines = []
     for link in links:
-        link_text = f"{link.type} {link.role} {link.device}:{link.address}"
-        if not link.is_up or link.age_s is None:
+        link_text = f"{link['type']} {link['role']} {link['device']}:{link['address']}"
+        if link["status"] == "DOWN" or link["age_s"] is None:
             lines.append(f"{link_text} status DOWN")
             continue
-        updated_text = time.strftime("%b %d %H:%M:%S", time.localtime(wall_now - link.age_s))
-        lines.append(f"{link_text} pid {link.pid} status UP, updated at {updated_text}")
+        updated_text = time.strftime("%b %d %H:%M:%S", time.localtime(wall_now - link["age_s"]))
+        lines.append(f"{link_text} pid {link.get('pid') or 0} status UP, updated at {updated_text}")
     return "\n".join(lines)

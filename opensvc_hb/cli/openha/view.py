@@ -1,4 +1,4 @@
-"""What OpenHA's commands see of the cluster: services in file order, states by OpenHA's names, links.
+"""What OpenHA's commands see of the cluster: services in file order, and states by OpenHA's names.
 
 A service that the daemon does not manage here (it runs on other nodes, or was just added) is shown as
 FROZEN_STOP, as OpenHA shows a new one.
@@ -39,21 +39,6 @@ class ServiceView:
         return self.states[1] if node == self.primary else self.states[0]
 
 
-@dataclass(frozen=True)
-class LinkView:
-    """One line of the monitor file."""
-
-    type: str
-    role: str
-    device: str
-    address: str
-    port: int
-    timeout_s: float
-    is_up: bool  # True if heartbeats are being received or sent
-    age_s: float | None  # seconds since the last beat; None if there was none
-    pid: int  # the pid of the sending process; 0 if the heartbeats do not include it
-
-
 def service_lines(root: Root) -> tuple[ServiceLine, ...]:
     """Return the services file of a root; raises ConfigurationErrors."""
     return read_services(services_path(root))
@@ -76,7 +61,6 @@ def services_view(status: NodeStatus, root: Root) -> tuple[ServiceView, ...]:
 
 
 def _view_from_status(name: str, status: NodeStatus) -> ServiceView:
-    """Build the view of a service from the daemon's status."""
     service = status["services"][name]
     nodes = [*service["nodes"], ""]
     instances = service["instances"]
@@ -95,22 +79,4 @@ def _view_from_status(name: str, status: NodeStatus) -> ServiceView:
         is_ours=status["node"] in nodes[:2],
         detail=str(own_instance.get("detail") or ""),
         is_frozen_by_agent=freeze is not None and freeze["who"] == FROZEN_BY_AGENT,
-    )
-
-
-def links_view(status: NodeStatus) -> tuple[LinkView, ...]:
-    """Return the links, in the order of the monitor file."""
-    return tuple(
-        LinkView(
-            type=link["type"],
-            role=link["role"],
-            device=link["device"],
-            address=link["address"],
-            port=link["port"] or 0,
-            timeout_s=link["timeout_s"],
-            is_up=link["status"] != "DOWN",
-            age_s=link["age_s"],
-            pid=link.get("pid") or 0,
-        )
-        for link in status["links"]
     )

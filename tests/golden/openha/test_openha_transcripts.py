@@ -19,7 +19,6 @@ from opensvc_hb.cli.openha.ps import PS_HEADER, DaemonInfo, ps_aux_lines, ps_ef_
 from opensvc_hb.cli.openha.service import ServiceCommand
 from opensvc_hb.cli.openha.services_file import add_service
 from opensvc_hb.cli.openha.usage import hb_usage, service_usage
-from opensvc_hb.cli.openha.view import links_view
 from opensvc_hb.cli.openha.wrapper import OpenhaCommand
 from opensvc_hb.node.paths import Root
 from tests.openha_fakes import FakeDaemon, FakeService, FakeStarter, fake_console, write_cluster
@@ -259,7 +258,7 @@ class Player:
         monitor = next(thread.thread_id for program, thread in self.threads if program == "nmond")
         threads = tuple(thread for _, thread in self.threads)
         facts = DaemonInfo(monitor, 1, "root", "?", 60.0, 2 << 20, 6448 << 10, 0.0, threads)
-        for line in lines_of(facts, links_view(self.daemon.document()), binaries):
+        for line in lines_of(facts, self.daemon.document()["links"], binaries):
             console.show(line)
         return 0
 

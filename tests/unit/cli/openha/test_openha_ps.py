@@ -15,13 +15,13 @@ from opensvc_hb.cli.openha.ps import (
     ps_aux_lines,
     ps_ef_lines,
 )
-from opensvc_hb.cli.openha.view import LinkView
 from opensvc_hb.node.paths import Root
+from opensvc_hb.node.status_types import LinkStatus
 from tests.waiting import LIMIT_S
 
 
 def link(kind, role, device, address, port=0, timeout_s=10.0):
-    return LinkView(kind, role, device, address, port, timeout_s, True, 0.0, 0)
+    return LinkStatus(type=kind, role=role, device=device, address=address, port=port, timeout_s=timeout_s)
 
 
 def thread(thread_id, name):
