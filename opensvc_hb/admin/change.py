@@ -142,5 +142,4 @@ class ServiceChange:
 
 
 def new_suffix(service: str) -> str:
-    """Return what is appended to the name of each old data directory."""
     return time.strftime(f".before-{service}-%Y%m%d-%H%M%S")

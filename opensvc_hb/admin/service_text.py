@@ -47,7 +47,6 @@ def with_directories(text: str, mount: str, folders: Sequence[str]) -> str:
 
 
 def with_keywords(config_text: str, keyword_lines: Sequence[str]) -> str:
-    """Return a service's file with the values of --kw."""
     for line in keyword_lines:
         parameter, equals_sign, value = line.partition("=")
         section, key = split_parameter(parameter)

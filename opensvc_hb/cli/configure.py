@@ -131,7 +131,6 @@ class _ConfigActions:
             sys.stderr.write(f"{notice} (notice)\n")
 
     def _quoted_value(self, config: ResolvedConfig, section: str, key: str, value: str) -> str:
-        """Return a value with quotes if the file needs them."""
         keyword = find_keyword(self.loader.finder, config, section, key.partition("@")[0])
         return quote_for_file(value, value_kind_of(keyword))
 
@@ -252,6 +251,5 @@ class _ConfigActions:
 
 
 def _rid_matches(rid: str, section: str) -> bool:
-    """Tell whether an item of --rid names this section or its family."""
     name = section_name(rid)
     return name == section or (not section_name_error(section) and name == section.partition("#")[0])

@@ -45,7 +45,6 @@ def editor_argv(environment: Mapping[str, str]) -> list[str]:
 
 
 def edit(loader: Loader, svcname: str, dry_run: bool) -> int:
-    """Edit the file of one service."""
     # Raises HbError: there is no such service, the file cannot be read or replaced, or no editor is named.
     original_file = change.read_text(loader, svcname)
     editor_command = editor_argv(os.environ)

@@ -128,7 +128,6 @@ def _is_selected(loader: Loader, service: Service, command_name: str) -> bool:
 
 
 def is_primary(service: Service) -> bool:
-    """Tell whether this node is the service's primary one."""
     if service.autostart_nodes or not service.of_group("hb"):
         return service.node in [node.lower() for node in service.autostart_nodes]
     return service.nodes[:1] == (service.node,)

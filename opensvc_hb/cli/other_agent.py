@@ -22,7 +22,6 @@ class OtherAgentActive(HbError):
 
 
 def require_embedded_agent(root: Root) -> None:
-    """Raise OtherAgentActive if another agent drives the services."""
     agent_choice = choose_agent(root)
     if agent_choice.driver is not Driver.EMBEDDED:
         hint = f": use {agent_choice.active.command}" if agent_choice.active is not None else " (hbmgr agent)"

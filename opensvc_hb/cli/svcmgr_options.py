@@ -257,7 +257,6 @@ def parse_seconds(text: str | None, default_s: float) -> float:
 
 
 def options_text(option_specs: Sequence[OptionSpec] = OPTIONS) -> str:
-    """Return the list of options for a help text."""
     option_labels = [
         ", ".join(option.spellings) + (f" {option.value}" if option.value else "") for option in option_specs
     ]

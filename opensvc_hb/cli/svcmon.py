@@ -62,7 +62,6 @@ StatusByService = dict[str, Mapping[str, Any]]
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Run svcmon; arguments without the command's name, the process's own by default."""
     argv = sys.argv[1:] if arguments is None else arguments
     return run_command("svcmon", "[options]", lambda: _main(read_command_line(argv, OPTIONS)))
 
@@ -201,7 +200,6 @@ class _StatusDisplay:
 
 
 def _fit_to_terminal(table_text: str) -> str:
-    """Fold a table to the terminal's width; without a terminal, return it unchanged."""
     from opensvc_hb.cli.folding import fold_table
 
     try:

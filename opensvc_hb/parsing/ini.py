@@ -131,7 +131,6 @@ class Configuration:
 
     @property
     def conflicting_repeats(self) -> tuple[ConfigurationError, ...]:
-        """Return notices of keys that are repeated with different values."""
         line_numbers = {repeated_key.line for repeated_key in self.repeated if repeated_key.differs}
         return tuple(notice for notice in self.notices if notice.line in line_numbers)
 
@@ -177,7 +176,6 @@ class Configuration:
         return None if entry is None else entry.value
 
     def entries(self, section: str) -> Iterator[Entry]:
-        """Iterate over the section's own entries in file order."""
         return iter(self.sections.get(section, {}).values())
 
 

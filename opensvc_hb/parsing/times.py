@@ -10,9 +10,8 @@ _TIME_FORMATS = ("%Y-%m-%d %H:%M:%S", "%Y-%m-%d %H:%M", "%Y-%m-%d", "%H:%M:%S", 
 
 def parse_timestamp(timestamp_text: str) -> datetime | None:
     """Parse a timestamp such as `2014-06-12T08:01:02.123Z`; None if it is invalid or has no zone."""
-    text = re.sub(r"Z\Z", "+00:00", timestamp_text.strip())
     try:
-        parsed_time = datetime.fromisoformat(text)
+        parsed_time = datetime.fromisoformat(timestamp_text.strip())
     except ValueError:
         return None
     return parsed_time if parsed_time.tzinfo is not None else None

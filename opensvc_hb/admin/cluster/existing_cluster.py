@@ -7,8 +7,6 @@ import itertools
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
-from opensvc_hb.admin.cluster.disk_checks import verify_slots_visible
-from opensvc_hb.admin.cluster.file_steps import write_step
 from opensvc_hb.admin.cluster.files import (
     OFFSETS,
     File,
@@ -18,14 +16,14 @@ from opensvc_hb.admin.cluster.files import (
     shared_nets,
 )
 from opensvc_hb.admin.cluster.fill import fill_step, stop_step
-from opensvc_hb.admin.cluster.judging import judge_files, witness_test
+from opensvc_hb.admin.cluster.judging import judge_files, verify_slots_visible, witness_test
 from opensvc_hb.admin.cluster.requests import (
     admit_node,
 )
 from opensvc_hb.admin.cluster.routes import routed_nets
 from opensvc_hb.admin.cluster.running import checked_change, plan_change
 from opensvc_hb.admin.cluster.service_files import missing_service_steps
-from opensvc_hb.admin.cluster.setup_draft import SHARED_FILES, SetupDraft
+from opensvc_hb.admin.cluster.setup_draft import SHARED_FILES, SetupDraft, write_step
 from opensvc_hb.admin.cluster.wanted import (
     conflict,
     fence_files,
@@ -225,19 +223,14 @@ class ExistingCluster:
     def _copy_steps(self, node: str, member_nodes: Sequence[str]) -> list[Step]:
         steps = missing_service_steps(self._session, node, member_nodes)
         services = tuple(steps)
-        if services:
-            self._draft.next_hint = "If hbmgr status shows a service as frozen: hbmgr on SVC"
+        if not services:
+            return []
+        self._draft.next_hint = "If hbmgr status shows a service as frozen: hbmgr on SVC"
         can_start = self._facts[node].can_start
-        if services:
-            self._draft.fills.append(fill_step(node, services, can_start))
-        if services and can_start:
+        self._draft.fills.append(fill_step(node, services, can_start))
+        if can_start:
             self._draft.stops.append(stop_step(node, services))
         return list(steps.values())
-
-
-# -- the lines for one more node -------------------------------------------------------------------
-# The new node gets a line like each line of an existing node: the same disks, etcd, groups and timeouts.
-# Existing lines stay as they are, so no running link or lease changes.
 
 
 def joined_files(
@@ -248,8 +241,7 @@ def joined_files(
     routed_nets: Callable[[str], Sequence[SharedNet]] = lambda _node: (),  # from a node to the new one
 ) -> list[File]:
     """Return `nodes` and `monitor` with a new node, which is set up like `model_node`."""
-    # `files` are the valid cluster files of `model_node`; `addresses` has every node's addresses, by node
-    # name.
+    # Existing lines stay as they are, so no running link or lease changes.
     old_links = links_in(files["monitor"])
     links = list(old_links)
     has_only_unicast = {link.type for link in old_links if not link.type.is_slot} == {LinkType.UNICAST}

@@ -147,7 +147,6 @@ def cluster_files(cluster: WantedCluster) -> list[File]:
 
 
 def links_in(monitor: str) -> list[Link]:
-    """Return the links in the `File.text` of a `monitor`."""
     return valid_links(monitor.encode("latin-1"))
 
 

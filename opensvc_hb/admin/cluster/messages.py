@@ -111,7 +111,6 @@ def describe_messages(root: Root, node: str, url: str | None = None) -> MessageF
 
 @request("notify install")
 def install_apprise(root: Root, node: str) -> None:
-    """Install Debian's package."""
     install = (*_APT, "install", "--no-install-recommends", "--no-remove", apprise.PROGRAM)
     try:
         run_ok(*install)
@@ -122,7 +121,6 @@ def install_apprise(root: Root, node: str) -> None:
 
 @request("notify test")
 def send_test(root: Root, node: str, url: str) -> None:
-    """Send a message that says what it is."""
     title = f"{cluster_label({node, *cluster_nodes(root)})} TEST from {node}"
     body = f"{node} can send the cluster's alarms to you. You need not act."
     problems = []

@@ -287,7 +287,6 @@ class CheckOutput:
 
 @setup_request("check")
 def run_check(root: Root, node: str) -> CheckOutput:
-    """Run `hbmgr check`."""
     environment = {**os.environ, "OSVC_ROOT": str(root.top), "OSVC_NODENAME": node}
     check = Program([*own_program("hbmgr"), "check", "--quiet"], environment=environment, stderr=STDOUT)
     result = check.run(REPLY_TIMEOUT_S)

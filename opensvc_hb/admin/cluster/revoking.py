@@ -52,7 +52,6 @@ class KnownLogins:
 
 @setup_request("login list")
 def list_logins(root: Root, node: str) -> KnownLogins:
-    """Tell with which nodes a node has logins."""
     is_member = (root.hb / "key").exists() or is_locked(str(root.lock))
     members = tuple(cluster_nodes(root)) if is_member else ()
     addresses = [entry.address for entry in addresses_here()]
@@ -63,7 +62,6 @@ def list_logins(root: Root, node: str) -> KnownLogins:
 
 @setup_request("login revoke")
 def remove_logins(root: Root, node: str, peers: tuple[str, ...]) -> None:
-    """Remove a node's logins to and from these nodes."""
     for peer in peers:
         for user in _accepting_users(root, peer):
             accept_key(user, peer).answer(root, node)

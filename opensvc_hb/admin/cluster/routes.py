@@ -59,7 +59,6 @@ def route_test_steps(own: SetupFacts, peer: SetupFacts, networks: Sequence[Share
 
 
 def _try_route(session: Session, peer: str, network: SharedNet) -> None:
-    """Test a routed network."""
     if not _carries_heartbeats(session, peer, network):
         raise Refused(f"{_failure_text(network)}, or name other interfaces with --networks")
 

@@ -45,7 +45,6 @@ def list_service_files(
     new_node: str,
     nodes: tuple[str, ...],  # all nodes of the cluster
 ) -> ServiceList:
-    """List a node's services."""
     names = list_services(root)
     meant = [name for name in names if _is_meant(root, node, name, new_node, nodes)]
     return ServiceList(tuple(names), tuple(meant), tuple(names_in(root.etc)))
@@ -96,7 +95,6 @@ def discard_service(
 
 
 def _send_service(session: Session, service: str, source: str, node: str) -> None:
-    """Copy a service's files from one node to another."""
     archive = session.nodes.send(source, pack_service(service))
     session.nodes.send(node, unpack_service(service, archive))
 

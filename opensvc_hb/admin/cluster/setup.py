@@ -7,11 +7,8 @@ next setup completes one that was killed, and a rebuilt node gets the files of t
 import contextlib
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import permutations
-from typing import NamedTuple
 
-from opensvc_hb.admin.cluster.disk_checks import verify_shared_disk
 from opensvc_hb.admin.cluster.existing_cluster import ExistingCluster
-from opensvc_hb.admin.cluster.file_steps import write_step
 from opensvc_hb.admin.cluster.files import (
     SECRET_MODE,
     File,
@@ -19,7 +16,7 @@ from opensvc_hb.admin.cluster.files import (
     cluster_files,
     links_in,
 )
-from opensvc_hb.admin.cluster.judging import judge_files, witness_test
+from opensvc_hb.admin.cluster.judging import judge_files, verify_shared_disk, witness_test
 from opensvc_hb.admin.cluster.link_wait import await_links
 from opensvc_hb.admin.cluster.logins import login_steps, try_login
 from opensvc_hb.admin.cluster.requests import (
@@ -28,7 +25,7 @@ from opensvc_hb.admin.cluster.requests import (
     start_daemon,
 )
 from opensvc_hb.admin.cluster.routes import heartbeat_nets, route_sources, route_test_steps
-from opensvc_hb.admin.cluster.setup_draft import SetupDraft
+from opensvc_hb.admin.cluster.setup_draft import SetupDraft, write_step
 from opensvc_hb.admin.cluster.timeout import propose_timeout
 from opensvc_hb.admin.cluster.wanted import (
     SetupOptions,
@@ -48,7 +45,7 @@ from opensvc_hb.admin.cluster.witness import plan_witness
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.host.firewall import Opening, Purpose
 from opensvc_hb.admin.nodes.login import Login, Place, user_of
-from opensvc_hb.admin.plan import On, Plan, Step, approve, as_work, mark_finished, results_of, run_plan
+from opensvc_hb.admin.plan import On, Plan, Step, approve, mark_finished, run_plan
 from opensvc_hb.admin.ports import opening_steps
 from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.adapters.installed_loader import agents_loader
@@ -58,23 +55,6 @@ from opensvc_hb.errors import ExitCode, HbError, WrongInvocation
 from opensvc_hb.links.wire import keyring
 from opensvc_hb.node.paths import Root
 from opensvc_hb.parsing.printable import printable
-
-
-class CheckResult(NamedTuple):
-    """The result of `_check_nodes`."""
-
-    is_right: bool
-
-
-def _check_nodes(session: Session, nodes: Sequence[str]) -> CheckResult:
-    """Run `hbmgr check` on some nodes."""
-    is_right = True
-    for node in nodes:
-        reply = session.nodes.send(node, run_check())
-        is_right = is_right and reply.is_right
-        if reply.text:
-            session.report(f"{node}# hbmgr check\n{reply.text.rstrip()}")
-    return CheckResult(is_right)
 
 
 class Setup:
@@ -92,6 +72,7 @@ class Setup:
         self._facts = self._draft.facts
         self._questions = questions
         self._report = session.report
+        self._has_failed_check = False
         self._are_links_up: bool | None = None  # None until the command has waited for them
 
     def execute(self, host: str) -> ExitCode:
@@ -121,7 +102,6 @@ class Setup:
         steps = [*node_port_steps(session, self._facts, self._draft.monitor), *steps]
         stopped_nodes = [node for node in (peer, own) if not self._facts[node].runs]
         nodes_to_start = [node for node in stopped_nodes if self._facts[node].can_start]
-        results = []
         if steps or nodes_to_start:
             steps += self._last_steps(own, peer, nodes_to_start, is_new_cluster)
             if not approve(
@@ -130,7 +110,7 @@ class Setup:
                 return ExitCode.DONE
             witness = ["--witness", self._draft.options.witness] if self._draft.options.witness else []
             command = ["setup", host, *witness, *self._draft.options.settings_words]
-            results = run_plan(session, Plan(command, [peer], steps))
+            run_plan(session, Plan(command, [peer], steps))
         else:
             mark_finished(session, "setup", peer)
             self._report(f"{own} and {peer} are set up already: nothing was changed")
@@ -143,11 +123,7 @@ class Setup:
             return ExitCode.FAILED
         if is_new_cluster:
             self._report("To get alarms by chat, phone or mail: hbmgr notify set")
-        return (
-            ExitCode.DONE
-            if all(check.is_right for check in results_of(CheckResult, results))
-            else ExitCode.FAILED
-        )
+        return ExitCode.FAILED if is_new_cluster and self._has_failed_check else ExitCode.DONE
 
     def _warn_of_passing_names(self) -> None:
         """Root's ssh finds the other nodes by their names. A login with sudo has their addresses."""
@@ -185,7 +161,7 @@ class Setup:
         ]
         text = f"check {own} and {peer}"
         if is_new_cluster:
-            return [Step(text, as_work(_check_nodes, (own, peer))), *starts]
+            return [Step(text, lambda _session: self._check_nodes(own, peer)), *starts]
         check = Step(text, lambda _session: self._name_remaining_work(own, peer))
         if not self._will_have_daemons(own, peer):
             return [*starts, check, *self._draft.fills]  # a fill cannot be undone, so it comes last
@@ -198,8 +174,17 @@ class Setup:
         """A new or replaced node may lack applications and replicas. That is no failure of this command."""
         if self._will_have_daemons(own, peer):
             self._hear_each_other(own, peer)
-        if not _check_nodes(self._session, (own, peer)).is_right:
+        self._check_nodes(own, peer)
+        if self._has_failed_check:
             self._report("A takeover still needs what hbmgr check has named above.")
+
+    def _check_nodes(self, *nodes: str) -> None:
+        for node in nodes:
+            reply = self._session.nodes.send(node, run_check())
+            if not reply.is_right:
+                self._has_failed_check = True
+            if reply.text:
+                self._report(f"{node}# hbmgr check\n{reply.text.rstrip()}")
 
     def _hear_each_other(self, own_node: str, peer: str) -> bool:
         if self._are_links_up is None:

@@ -1,7 +1,8 @@
-"""Holds what one `hbmgr setup` has learnt of the nodes, and what it has decided. Changes no node."""
+"""Holds what one `hbmgr setup` has learnt of the nodes, and what it has decided to write there."""
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
+from typing import cast
 
 from opensvc_hb.admin.cluster.files import (
     File,
@@ -10,6 +11,8 @@ from opensvc_hb.admin.cluster.files import (
 from opensvc_hb.admin.cluster.requests import (
     SetupFacts,
     describe_node,
+    take_files_back,
+    write_cluster_files,
 )
 from opensvc_hb.admin.cluster.wanted import (
     SetupOptions,
@@ -89,3 +92,22 @@ class SetupDraft:
             if is_generated:
                 self.session.report(file.text.rstrip("\n"))
         self.session.report("")
+
+
+def _written(session: Session) -> dict[str, Sequence[str]]:
+    """Return the names of the files that the command's result lists, by node."""
+    return cast(dict[str, Sequence[str]], session.operator.result.setdefault("written", {}))
+
+
+def write_step(facts: SetupFacts, files: Sequence[File]) -> Step:
+    before = tuple(facts.file(file.name) for file in files if file.name in facts.files)
+
+    def write(session: Session) -> None:
+        names = session.nodes.send(facts.node, write_cluster_files(tuple(files), before))
+        _written(session)[facts.node] = list(names)
+
+    def take_back(session: Session) -> None:
+        session.nodes.send(facts.node, take_files_back(tuple(files), before))
+        _written(session).pop(facts.node, None)
+
+    return Step(f"write {', '.join(file.name for file in files)} on {facts.node}", write, take_back)

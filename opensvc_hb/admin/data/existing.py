@@ -66,7 +66,6 @@ class ExistingService:
         return [member for member in self.service.enabled if member.rid in rids]
 
     def data_disk(self, suffix: str) -> DataDisk | None:
-        """Return the service's first file system on a disk."""
         member = data_disk_of(self.service)
         if member is None:
             return None

@@ -17,13 +17,17 @@ from opensvc_hb.admin.data.holders import DISK, Holders, total_content
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.host.programs import Commands
 from opensvc_hb.admin.kinds import replicated
+from opensvc_hb.admin.kinds.copies import database_file, database_refusal, database_text, require_copy_tools
 from opensvc_hb.admin.service_text import sections_of
 from opensvc_hb.admin.session import Session
 from opensvc_hb.agent.config.edit_text import delete_sections
+from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.service.local_data import move_command
 from opensvc_hb.linux.managers.unit_triggers import Trigger
+from opensvc_hb.linux.storage.databases import Database
 from opensvc_hb.parsing.printable import size_text
 
+_UNLIMITED_BYTES = 1 << 62
 ContentsByNode = Mapping[str, Mapping[str, DirStats]]
 
 
@@ -203,3 +207,39 @@ def _refuse_empty_source(change: ServiceChange, data: Holders) -> None:
             f"{directory} is empty on {data.node}, and has files on {holders[0]}. To use those, "
             f"run {command} there. To begin without them, first rename that directory there"
         )
+
+
+def judge_copies(session: Session, change: ServiceChange, config: ResolvedConfig) -> DataChoice:
+    """Settle that this node's data count; raises Refused.
+
+    A first copy leaves the files that only the other node has, so the spare nodes rename theirs. That happens
+    before any node has the service's file: later, one of them may run the service.
+    """
+    session.nodes.send_to_all(require_copy_tools(change.service))
+    refusal = database_refusal(config)
+    if refusal is not None:
+        raise Refused(f"{refusal}; nothing was written")
+    database = database_file(change.synced)
+    if database is not None:
+        session.report(f"warning: {database_text(database)}")
+    sqlite_file = database_file(change.synced, Database.SQLITE)
+    if sqlite_file is not None:
+        session.report(
+            f"{sqlite_file} is copied as a SQLite snapshot. The rows that a takeover misses are set aside."
+        )
+    session.report("A copy is no snapshot: a busy git repository or Maildir belongs on a replicated disk.")
+    as_moved = replace(change, directories=change.synced, device="a service without a disk")
+    contents = measure_on_nodes(session, as_moved)
+    no_disk = DiskSurvey(dict.fromkeys(change.synced, DirStats()), _UNLIMITED_BYTES)
+    return judge_data(session, as_moved, contents, no_disk, change.synced)
+
+
+def replaced_directories(
+    choice: DataChoice, spare_nodes: Container[str], running_nodes: Container[str]
+) -> Mapping[str, tuple[str, ...]]:
+    """Return the directories to rename on each spare node; a running application may still create files."""
+    return {
+        node: tuple(path for path, stats in contents.items() if stats.files or node in running_nodes)
+        for node, contents in choice.holders.contents.items()
+        if node in spare_nodes
+    }

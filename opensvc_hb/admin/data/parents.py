@@ -38,7 +38,6 @@ def make_parents(root: Root, node: str, service: str, parents: tuple[Parent, ...
 
 
 def give_parents(session: Session, service: str, directories: Sequence[str]) -> None:
-    """Give the other nodes the parents of some directories."""
     request = make_parents(service, parents_of(directories))
     for node in session.nodes.names[1:]:
         session.nodes.send(node, request)

@@ -19,7 +19,6 @@ from opensvc_hb.node.paths import Root
 
 
 def data_lock(root: Root) -> AbstractContextManager[int]:
-    """Return the lock that a command holds while it works on a data disk."""
     return service_lock(root, "hbmgr add", 0.0)
 
 

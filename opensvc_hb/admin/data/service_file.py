@@ -41,7 +41,6 @@ from opensvc_hb.parsing.ini import read
 
 @request("service file")
 def read_service_file(root: Root, node: str, service: str) -> str:
-    """Return the text of a service's file."""
     return own_file_text(root, service)
 
 

@@ -9,9 +9,9 @@ node from starting on a part of the copy:
     more directories     the whole service, which is frozen until every node has the new file
 """
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import NamedTuple
+from typing import NamedTuple, assert_never
 
 from opensvc_hb.admin.change import Difference, ServiceChange
 from opensvc_hb.admin.data.application import restart_application, stop_application
@@ -59,9 +59,7 @@ class Survey:
     # For a new service:
     wanted_disk: WantedDisk | None = None
     running_nodes: Collection[str] = ()  # the nodes on which its application runs
-    replaced: Mapping[str, tuple[str, ...]] = field(
-        default_factory=dict
-    )  # by spare node, what copies replace
+    replaced: Mapping[str, tuple[str, ...]] = field(default_factory=dict)  # by copies, on each spare node
     # For more directories:
     contents: ContentsByNode = field(default_factory=dict)
     unbound: Sequence[str] = ()  # the directories that this node's file does not mount yet
@@ -84,9 +82,18 @@ class _Frame(NamedTuple):
 
 def change_steps(change: ServiceChange, survey: Survey) -> list[Step]:
     """Return the steps that are still missing."""
-    if change.difference is Difference.FEWER_APPLICATIONS:
-        return _leaving_steps(change, survey)
-    frame = _FRAMES[change.difference](change, survey)
+    match change.difference:
+        case Difference.NEW_SERVICE:
+            frame = _new_service_frame(change, survey)
+        case Difference.MORE_APPLICATIONS:
+            text = f"write the service's file on {survey.nodes[0]}, and start {change.called}"
+            frame = _Frame(_stop_steps(change, survey), [], _apply_steps(change, survey, text))
+        case Difference.MORE_DIRECTORIES:
+            frame = _more_directories_frame(change, survey)
+        case Difference.FEWER_APPLICATIONS:
+            return _leaving_steps(change, survey)
+        case other:
+            assert_never(other)
     steps = [
         *frame.before_copy,
         *_copy_steps(change, survey),
@@ -99,12 +106,8 @@ def change_steps(change: ServiceChange, survey: Survey) -> list[Step]:
     return as_final(steps) if is_committed else steps
 
 
-def listed(folders: Sequence[str], separator: str, otherwise: str) -> str:
-    return separator.join(folders) if len(folders) <= _LISTED_MAX else otherwise
-
-
 def _listed_directories(folders: Sequence[str]) -> str:
-    return listed(folders, ", ", f"{len(folders)} directories")
+    return ", ".join(folders) if len(folders) <= _LISTED_MAX else f"{len(folders)} directories"
 
 
 def _stop_steps(change: ServiceChange, survey: Survey) -> list[Step]:
@@ -230,11 +233,6 @@ def _write_step(change: ServiceChange, survey: Survey, node: str) -> Step:
     return Step(f"write the service's file on {node}", write, On(node, remove_service_file(change.service)))
 
 
-def _more_applications_frame(change: ServiceChange, survey: Survey) -> _Frame:
-    text = f"write the service's file on {survey.nodes[0]}, and start {change.called}"
-    return _Frame(_stop_steps(change, survey), [], _apply_steps(change, survey, text))
-
-
 def _more_directories_frame(change: ServiceChange, survey: Survey) -> _Frame:
     name = change.service
     disk = survey.disk
@@ -266,13 +264,6 @@ def _more_directories_frame(change: ServiceChange, survey: Survey) -> _Frame:
     if survey.is_running or survey.was_stopped:
         after_renames.append(Step(f"start {name}", start, is_final=True))
     return _Frame(before_copy, before_renames, after_renames)
-
-
-_FRAMES: Mapping[Difference, Callable[[ServiceChange, Survey], _Frame]] = {
-    Difference.NEW_SERVICE: _new_service_frame,
-    Difference.MORE_APPLICATIONS: _more_applications_frame,
-    Difference.MORE_DIRECTORIES: _more_directories_frame,
-}
 
 
 def _leaving_steps(change: ServiceChange, survey: Survey) -> list[Step]:

@@ -73,7 +73,6 @@ def find_data(root: Root, node: str, service: str, text: str) -> DataReport:
 
 
 def describe_applications(session: Session, change: ServiceChange) -> tuple[str, ...]:
-    """Return what all nodes must know of the applications that come."""
     service = NewService(session.root, session.node, change.service, change.stopped_text)
     return tuple(of_application_kinds(lambda kind: kind.descriptions(service)))
 

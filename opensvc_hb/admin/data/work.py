@@ -73,7 +73,6 @@ def keep_copies(session: Session, service: str) -> None:
 
 
 def set_directories_aside(session: Session, node: str, request: Request[Renamed]) -> OldFiles:
-    """Have a node rename its old directories."""
     reply = session.nodes.send(node, request)
     if reply.hidden:
         session.report(f"  the disk is mounted there: old files stay below {', '.join(reply.hidden)}")

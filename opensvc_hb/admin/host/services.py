@@ -43,12 +43,10 @@ def own_file_text(root: Root, name: str) -> str:
 
 
 def removed_services_dir(root: Root) -> Path:
-    """Return the directory in which `hbmgr remove` keeps the services' files."""
     return root.var / "hb/removed"
 
 
 def former_service(root: Root, node: str, program: str) -> FormerService | None:
-    """Return the last removed service with this application."""
     for path in sorted(removed_services_dir(root).glob("*"), key=lambda path: -path.stat().st_ctime):
         with contextlib.suppress(HbError):  # skip an invalid service file
             config = ResolvedConfig(read(path, known=KEYS), path.stem, node)

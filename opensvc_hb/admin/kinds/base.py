@@ -60,7 +60,6 @@ class ApplicationKind:
     # -- an application that the operator names ---------------------------------------------------
 
     def running(self) -> list[str]:
-        """Return the applications of this kind that run on this node."""
         return []
 
     def existing(self, name: str) -> dict[str, str]:

@@ -43,7 +43,6 @@ def _apply(path: Path, text: str) -> str | None:
 
 
 def adjust_resource(session: Session, node: str, request: Request[str | None]) -> None:
-    """Edit one node's resource."""
     problem = session.nodes.send(node, request)
     if problem is not None:
         session.report(f"warning: {node}: {problem}")

@@ -88,7 +88,6 @@ def disk_facts(root: Root, node: str, name: str, service: str) -> DiskFacts:
 
 @request("service disk", REPLY_TIMEOUT_S)
 def describe_disk(root: Root, node: str, service: str, disk: str) -> DiskFacts:
-    """Tell how a node sees the disk of a new service."""
     return disk_facts(root, node, disk, service)
 
 

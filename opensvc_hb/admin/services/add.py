@@ -12,7 +12,6 @@ from opensvc_hb.admin.daemon import is_at_rest, nodes_running, wait_for_first_re
 from opensvc_hb.admin.data.application import probe_addresses
 from opensvc_hb.admin.data.bystanders import restore_bystanders
 from opensvc_hb.admin.data.contents import find_disk_use
-from opensvc_hb.admin.data.copies import judge_copies, replaced_directories
 from opensvc_hb.admin.data.directories import BLANK, DirStats
 from opensvc_hb.admin.data.disk import DataDisk, DiskSurvey, unmount_leftover_disk
 from opensvc_hb.admin.data.holders import DISK
@@ -20,8 +19,10 @@ from opensvc_hb.admin.data.judging import (
     DataChoice,
     Verdict,
     judge_applications,
+    judge_copies,
     judge_data,
     measure_on_nodes,
+    replaced_directories,
     with_stops,
 )
 from opensvc_hb.admin.data.run import data_lock, report_differences, report_old_files, run_change

@@ -145,7 +145,6 @@ class ServiceDraft:
         return has_values and is_equal and app_check.has_check(config_text, self.app_check)
 
     def interfaces(self) -> dict[str, dict[str, str]]:
-        """Return each node's interface for each address."""
         return self.placer.interfaces(self.addresses, self.node_facts, self.ip_command is not None)
 
     def require_usable_disk(self) -> None:
@@ -201,7 +200,6 @@ class ServiceDraft:
         return self.own_facts.environment if is_demanded else "PRD"
 
     def render(self) -> str:
-        """Return the service's file."""
         facts = self.own_facts
         spec = ServiceSpec(
             nodes=self._session.nodes.names,
@@ -268,7 +266,6 @@ class ServiceSpec(NamedTuple):
 
 
 def file_text(spec: ServiceSpec) -> str:
-    """Return the service's file."""
     # Agents 1.8 and 2.1 take service_type from the node. Without an id, 2.1 would generate one on each node.
     header_by_dialect = {"1.8": "", "2.1": f"id = {uuid.uuid4()}\n"}
     header = header_by_dialect.get(spec.dialect, f"service_type = {spec.environment}\n")

@@ -61,13 +61,6 @@ def find_obstacles(root: Root, node: str, service: str) -> Judgement:
     return Judgement(tuple(finding.line for finding in findings if finding.prevents))
 
 
-@dataclass(frozen=True)
-class Trip:
-    """The decision of a drill."""
-
-    home: str  # the node on which the service ran before
-
-
 class Drill(NamedTuple):
     """A drill that is done."""
 
@@ -176,7 +169,7 @@ def run_drill(session: Session, name: str) -> Drill | None:
     if not _is_agreed(session, name, steps):
         return None
     began_s = time.time()
-    plan = Plan(["drill", name, *["--yes"] * session.has_consent], [name], steps, Trip(home))
+    plan = Plan(["drill", name, *["--yes"] * session.has_consent], [name], steps, {"home": home})
     results = _run(session, plan, away, home)
     _require_no_new_death(session, members, status)
     tested = {port for port, _address in ports}

@@ -21,7 +21,6 @@ TIMEOUT_S = 10  # ping gives up earlier; the rest is for a node that is too busy
 
 @request("service gateway")
 def ping_gateway(root: Root, node: str, service: str, interface: str) -> str | None:
-    """Tell whether the gateway of an interface answers a node."""
     return passing_check(interface)
 
 
@@ -60,7 +59,6 @@ def with_gateway_checks(text: str, checks: Sequence[Mapping[str, str]]) -> str:
 
 
 def gateway_notes(text: str) -> Iterator[str]:
-    """Explain the sections that `with_gateway_checks` has added."""
     file = parse(text, "", KEYS)
     for section in file.sections:
         if section.startswith(SECTION) and file.own(section, "disable") is None:

@@ -34,7 +34,6 @@ from opensvc_hb.node.ownership import Holding, HoldingKind
 
 
 def remove_stacks(session: Session, service: str, words: Sequence[str]) -> None:
-    """Let the stacks leave that these compose files or projects name."""
     # A word without a slash that is no file is the name of a project.
     wanted = [
         os.path.abspath(word) if "/" in word or Path(word).is_file() else word  # noqa: PTH100 - keep links

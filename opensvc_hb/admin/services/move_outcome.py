@@ -26,10 +26,6 @@ def is_bad_compose_file(finding: FindingStatus) -> bool:
     return finding.get("facts", {}).get("kind") == FindingKind.COMPOSE_FILE.value
 
 
-def is_low_space(finding: FindingStatus) -> bool:
-    return finding.get("facts", {}).get("kind") == FindingKind.LOW_SPACE.value
-
-
 def is_under_way(service: ServiceStatus) -> bool:
     return not _UNDER_WAY.isdisjoint(states_of(service).values())
 
@@ -65,7 +61,8 @@ def move_warnings(status: NodeStatus, names: Collection[str]) -> list[str]:
 
 def _matters_after_move(finding: FindingStatus) -> bool:
     is_local_data = finding["id"] == "undeclared-use" and finding.get("variant") == "data"
-    may_start_nowhere = is_bad_compose_file(finding) or is_low_space(finding)
+    kind = finding.get("facts", {}).get("kind")
+    may_start_nowhere = kind in (FindingKind.COMPOSE_FILE.value, FindingKind.LOW_SPACE.value)
     return is_local_data or may_start_nowhere or finding["id"] == "node-unlike"
 
 

@@ -236,7 +236,6 @@ def _write_step(
 
 @request("service trial outcome")
 def read_trial_outcome(root: Root, node: str, service: str) -> TrialOutcome | None:
-    """Tell what a node knows of an earlier trial."""
     return read_outcome(root, service)
 
 
@@ -275,11 +274,8 @@ def write_protection(
         elif keyword_lines:
             change_file(loader, service, lambda text: with_keywords(text, keyword_lines))
         if must_reserve:
-            _reserve(
-                service,
-                keyword_lines,
-                loader if choose_agent(root).active is None else agents_loader(root, node),
-            )
+            is_embedded = choose_agent(root).active is None
+            _reserve(service, keyword_lines, loader if is_embedded else agents_loader(root, node))
     reload_daemon(root)
 
 

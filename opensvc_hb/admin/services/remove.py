@@ -38,7 +38,6 @@ _UNCHANGED_TEXT = "nothing was stopped or removed"
 
 @request("service off")
 def turn_off(root: Root, node: str, service: str) -> None:
-    """Have a node's daemon stop a service wherever it runs."""
     give_order(root, "off", service, "hbmgr remove")
 
 
@@ -65,7 +64,6 @@ def block_old_copy(root: Root, node: str, service: str, units: tuple[str, ...]) 
 
 @request("service forget")
 def forget_service_plans(root: Root, node: str, service: str) -> None:
-    """Delete what interrupted commands have noted about a service."""
     forget_plans(root, service)
     remove_file(copies_file(root, service))
 

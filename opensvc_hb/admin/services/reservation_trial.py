@@ -46,7 +46,6 @@ class TrialResult(NamedTuple):
 
 
 def do_disk_step(session: Session, node: str, request: Request[str | None]) -> None:
-    """Have one node do one step of the trial."""
     problem = session.nodes.send(node, request)
     if problem is not None:
         raise DiskRefused(f"{node}: {problem}")

@@ -13,7 +13,7 @@ from opensvc_hb.admin.host.units import other_units
 from opensvc_hb.admin.nodes.request import request
 from opensvc_hb.admin.sync.entries import Scope, owner_ids, read_entry
 from opensvc_hb.admin.sync.install import incoming_folder
-from opensvc_hb.admin.sync.messages import Action, Change, Comparison, Doubt, Entry, FileType, Offer, doubt_of
+from opensvc_hb.admin.sync.messages import Action, Change, Comparison, Doubt, Entry, FileType, Offer
 from opensvc_hb.admin.sync.needs import Services
 from opensvc_hb.agent.adapters.comparison.ages import has_never_run
 from opensvc_hb.agent.adapters.comparison.facts import TREE_KINDS
@@ -35,6 +35,7 @@ from opensvc_hb.linux.tracking.file_trees import files_in, holds_settings
 from opensvc_hb.linux.tracking.last_equal import (
     MISSING,
     LastEqual,
+    Newer,
     has_changed,
     image_name,
     is_of_new_node,
@@ -250,7 +251,7 @@ class _ChangeFinder:
             doubt = self._doubt(
                 theirs.path, _Version(theirs.version, theirs.mtime_ns), _Version(ours.version, ours.mtime_ns)
             )
-            return change.with_doubt(doubt or (Doubt.EMPTY_SOURCE if theirs.is_empty_file else None))
+            return replace(change, doubt=doubt or (Doubt.EMPTY_SOURCE if theirs.is_empty_file else None))
         else:
             if theirs.version:
                 self._equal_versions[theirs.path] = theirs.version
@@ -280,14 +281,10 @@ class _ChangeFinder:
     def _doubt(self, name: str, theirs: _Version, ours: _Version) -> Doubt | None:
         if self._is_reinstalled(name):
             return None
-        return doubt_of(
-            newer_of(
-                has_changed(self._records, name, theirs.version),
-                has_changed(self._records, name, ours.version),
-                theirs.written_ns,
-                ours.written_ns,
-            )
-        )
+        is_changed_there = has_changed(self._records, name, theirs.version)
+        is_changed_here = has_changed(self._records, name, ours.version)
+        newer = newer_of(is_changed_there, is_changed_here, theirs.written_ns, ours.written_ns)
+        return {Newer.RECEIVER: Doubt.NEWER, Newer.UNKNOWN: Doubt.UNKNOWN}.get(newer)
 
     def removals(self) -> Iterator[Change]:
         # On this node a link may lead to an offered file by another way.
@@ -339,10 +336,8 @@ class _ChangeFinder:
                 return None
         is_deleted_there = self._is_provably_older(path, ours) if is_changed is None else not is_changed
         is_deleted_there = is_deleted_there or self._is_reinstalled(name)
-        change = Change(Action.REMOVE, str(path), record_name=name, found_version=ours.version)
-        return change.with_doubt(
-            None if is_deleted_there and name not in self._offer.absent else Doubt.ONLY_THERE
-        )
+        doubt = None if is_deleted_there and name not in self._offer.absent else Doubt.ONLY_THERE
+        return Change(Action.REMOVE, str(path), doubt=doubt, record_name=name, found_version=ours.version)
 
     def _is_provably_older(self, path: Path, ours: Entry) -> bool:
         """If the source has deleted a file, its directory there has changed later than the file here."""
@@ -374,8 +369,8 @@ class _ChangeFinder:
             if own_id:
                 theirs = _Version(image.id, self._offer.images_created_ns.get(image.name))
                 ours = _Version(own_id, image_created_ns(image.engine, image.name))
-                change = replace(change, action=Action.REPLACE, former=own_id)
-                change = change.with_doubt(self._doubt(name, theirs, ours))
+                doubt = self._doubt(name, theirs, ours)
+                change = replace(change, action=Action.REPLACE, former=own_id, doubt=doubt)
             yield change
 
     def equal(self) -> LastEqual:

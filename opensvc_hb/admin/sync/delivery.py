@@ -127,7 +127,7 @@ class SyncRun:
         offer = replace(offer, trees=(), guarded_trees=(), units=(), absent=(), requirements=())
         wanted = {change.record_name for change in doubted}
         outdated = {change.record_name for change in found.changes} - wanted
-        found = self._answer_to(offer, service, running_node)
+        found = self._send(running_node, compare_offer(service, offer))
         changes = []
         for change in found.changes:
             is_later = change.doubt is None and change.record_name not in outdated
@@ -144,10 +144,7 @@ class SyncRun:
         self, service: str, source: str, node: str, draft: str = "", further_files: tuple[str, ...] = ()
     ) -> tuple[Offer, Comparison]:
         offer = self._send(source, make_offer(service, node, draft, further_files))
-        return offer, self._answer_to(offer, service, node)
-
-    def _answer_to(self, offer: Offer, service: str, node: str) -> Comparison:
-        return self._send(node, compare_offer(service, offer))
+        return offer, self._send(node, compare_offer(service, offer))
 
     def settle_shared_files(self) -> None:
         """Send a file of several services once. If their sources disagree, only the newest version counts."""
@@ -229,7 +226,7 @@ class SyncRun:
         offer = delivery.offer
         equal = delivery.found.equal
         if delivery.changes:
-            equal = self._answer_to(offer, delivery.service, delivery.node).equal
+            equal = self._send(delivery.node, compare_offer(delivery.service, offer)).equal
         self._send(delivery.node, remember_equal(delivery.source, equal))
         # Docker's two image stores give one image different IDs.
         source_ids = {image_name(image.engine, image.name): image.id for image in offer.images}

@@ -8,11 +8,11 @@ from __future__ import annotations
 import enum
 import hashlib
 from collections.abc import Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from opensvc_hb.agent.adapters.comparison.node_addresses import AddressLine
-from opensvc_hb.linux.tracking.last_equal import LastEqual, Newer, link_version
+from opensvc_hb.linux.tracking.last_equal import LastEqual, link_version
 from opensvc_hb.node.comparison_records import DescribedFact
 
 _EMPTY_DIGEST = hashlib.sha256().hexdigest()
@@ -105,10 +105,6 @@ class Doubt(enum.Enum):
     EMPTY_SOURCE = "it is empty on {source}"
 
 
-def doubt_of(newer: Newer) -> Doubt | None:
-    return {Newer.RECEIVER: Doubt.NEWER, Newer.UNKNOWN: Doubt.UNKNOWN}.get(newer)
-
-
 @dataclass(frozen=True)
 class Change:
     """One thing that a sync would do on the receiving node."""
@@ -125,9 +121,6 @@ class Change:
     record_name: str = ""  # its name in the records of `last_equal`, which is the same on all nodes
     found_version: str | None = None  # the receiving node's version at the time of the plan
     address_line: AddressLine | None = None  # it names an address that the receiving node does not have
-
-    def with_doubt(self, doubt: Doubt | None) -> Change:
-        return replace(self, doubt=doubt)
 
     @property
     def needs_content(self) -> bool:

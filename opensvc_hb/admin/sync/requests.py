@@ -57,15 +57,8 @@ class Lines:
     notes: tuple[str, ...] = ()  # unlike the lines of a `recheck_services`, these are no warnings
 
 
-@request("service sync services", REPLY_TIMEOUT_S)
-def list_placements(root: Root, node: str) -> Placements:
-    """Tell where each service runs."""
-    return _placements(root, node)
-
-
 @request("service sync wait")
 def await_sync(root: Root, node: str) -> None:
-    """Wait until no `hbmgr sync` runs on a node."""
     with service_lock(root, SYNC_LOCK, EARLIER_SYNC_S):
         pass
 
@@ -116,21 +109,20 @@ def install_incoming(
     is_fetch: bool = False,  # True if this node runs the service
 ) -> str | None:
     """Put the files that have arrived in their places; the reply has the directory with the old ones."""
-    svcname = service
     # Two services may share a directory. Under the name `syncnodes`, a start takes the lock away.
     with service_lock(root, "hb.install"):
-        folder = _made_incoming_folder(root, svcname)
+        folder = _made_incoming_folder(root, service)
         etc = root.etc.resolve()
         paths = [Path(change.name) for change in changes]
         if any(etc in path.parents or "systemd" in path.parts for path in paths):
             (folder / _RELOAD_MARK).touch()
-        _require_spare(root, node, svcname, is_fetch)
+        _require_spare(root, node, service, is_fetch)
         # A service that lacks the fetched files may be restarted all the time, and so hold its lock.
-        with contextlib.nullcontext() if is_fetch else service_lock(root, svcname, action="syncnodes"):
-            _require_spare(root, node, svcname, is_fetch)  # a start may have held the lock
-            backup = install(root, svcname, changes)
+        with contextlib.nullcontext() if is_fetch else service_lock(root, service, action="syncnodes"):
+            _require_spare(root, node, service, is_fetch)  # a start may have held the lock
+            backup = install(root, service, changes)
         if (folder / _RELOAD_MARK).exists():
-            _reload(root, node, svcname)
+            _reload(root, node, service)
         shutil.rmtree(folder)
     return None if backup is None else str(backup)
 
@@ -147,7 +139,6 @@ def find_image(
 
 @request("service sync remember")
 def remember_equal(root: Root, node: str, peer: str, equal: LastEqual) -> None:
-    """Record what is equal to another node now."""
     remember(root, peer, equal)
 
 
@@ -174,7 +165,8 @@ def send_later(root: Root, node: str, service: str, receiver: str) -> Lines:
     return Lines((f"{service}: {promise}; for the rest, repeat the command then",))
 
 
-def _placements(root: Root, node: str) -> Placements:
+@request("service sync services", REPLY_TIMEOUT_S)
+def list_placements(root: Root, node: str) -> Placements:
     """Return where each service runs. Without the daemon, this node knows only what it has started."""
     services = Services(root, node)
     placements = {}
@@ -217,7 +209,7 @@ def _has_node_data(root: Root, services: Services, svcname: str) -> bool:
 
 def _require_spare(root: Root, node: str, svcname: str, is_fetch: bool) -> None:
     """Refuse to write to a node that runs the service; for a fetch, only while it starts or stops there."""
-    placement = _placements(root, node).by_svcname.get(svcname)
+    placement = list_placements().answer(root, node).by_svcname.get(svcname)
     if is_fetch:
         if placement is not None and node in placement.moving:
             raise StepFailed(f"{svcname} starts or stops on this node: wait, and repeat the command")

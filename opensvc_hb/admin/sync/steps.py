@@ -60,7 +60,6 @@ def delivery_steps(sync: SyncRun, deliveries: Sequence[Delivery]) -> list[Step]:
 
 
 def _send_files(session: Session, delivery: Delivery, changes: tuple[Change, ...]) -> None:
-    """Change the paths of one delivery."""
     send = session.nodes.send
     contents = tuple(change for change in changes if change.needs_content)
     if contents:

@@ -24,8 +24,7 @@ from opensvc_hb.admin.errors import Refused
 from opensvc_hb.admin.host.installed import renew_unit_scripts
 from opensvc_hb.agent.adapters.installed_commands import python_argv
 from opensvc_hb.agent.adapters.installed_needs import DRIVER_PY
-from opensvc_hb.cli.hbmgr import drop_in
-from opensvc_hb.linux.kernel_files import text_of
+from opensvc_hb.linux.kernel_files import is_run_by_systemd, text_of
 from opensvc_hb.linux.process.bounded_io import CommandResult
 from opensvc_hb.linux.process.programs import (
     Program,
@@ -84,7 +83,11 @@ def install(root: Root) -> str:
     try:
         return _install_driver(root, agent)
     finally:
-        if agent is not None and last_agent_name(root) not in ("", agent.name) and drop_in.has_systemd(root):
+        if (
+            agent is not None
+            and last_agent_name(root) not in ("", agent.name)
+            and is_run_by_systemd(root.top)
+        ):
             _run(["systemctl", "try-restart", DAEMON_UNIT], limit_s=RESTART_LIMIT_S)
 
 

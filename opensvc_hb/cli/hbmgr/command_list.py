@@ -139,7 +139,6 @@ SLOW_TO_BEGIN = frozenset(
 
 
 def all_entries() -> dict[str, Entry]:
-    """Return each command's entry by its name."""
     entries = {}
     for group in (*MAIN_GROUPS.values(), *OTHER_GROUPS.values()):
         for entry in group:

@@ -33,13 +33,8 @@ def remove(root: Root, unit: str) -> None:
         reload_systemd(root)
 
 
-def has_systemd(root: Root) -> bool:
-    """Tell whether the root directory is / and the machine was booted with systemd."""
-    return is_run_by_systemd(root.top)
-
-
 def reload_systemd(root: Root) -> None:
-    if has_systemd(root):
+    if is_run_by_systemd(root.top):
         run_systemctl("daemon-reload")
 
 

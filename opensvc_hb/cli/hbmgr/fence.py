@@ -133,7 +133,6 @@ def _help_text(agent_info: Description) -> str:
 
 
 def service_devices(root: Root) -> Sequence[Device]:
-    """Return the fence devices in the services' files."""
     if choose_agent(root).driver is Driver.NONE:
         return ()
     from opensvc_hb.agent.adapters.installed_loader import agents_loader
@@ -158,7 +157,7 @@ def _configured_devices(root: Root) -> Sequence[Device]:
     """Return all devices that hb.conf and the services' files name."""
     from opensvc_hb.daemon.configuration.settings import read_settings
 
-    return (*read_settings(root.hb, under_root=str(root.top) != "/").fences, *service_devices(root))
+    return (*read_settings(root.hb, root.shares_machine).fences, *service_devices(root))
 
 
 def _test_devices(options: argparse.Namespace, root: Root) -> ExitCode:

@@ -22,7 +22,7 @@ from opensvc_hb.agent.service.mount_points import BOOT_RULES
 from opensvc_hb.agent.service.writable_programs import writable_warning
 from opensvc_hb.cli.hbmgr.agent_driver import has_our_driver
 from opensvc_hb.cli.hbmgr.arguments import Command
-from opensvc_hb.cli.hbmgr.drop_in import has_systemd, reload_systemd
+from opensvc_hb.cli.hbmgr.drop_in import reload_systemd
 from opensvc_hb.cli.hbmgr.status.waiting import downtime_warnings
 from opensvc_hb.cli.hbmgr.terminal import Terminal
 from opensvc_hb.client import is_locked
@@ -30,7 +30,7 @@ from opensvc_hb.core.model.states import RUNNING, State
 from opensvc_hb.daemon.store.spare import STORE_NAME, read_newest_state
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.linux.clock import wait_until
-from opensvc_hb.linux.kernel_files import text_of
+from opensvc_hb.linux.kernel_files import is_run_by_systemd, text_of
 from opensvc_hb.linux.managers.unit_drop_ins import DropIns
 from opensvc_hb.linux.tracking.started_flag import started_services
 from opensvc_hb.node.atomic_file import replace_file
@@ -99,7 +99,7 @@ class Installation:
         if has_new_timer:
             changes[units / "timers.target.wants" / TIMER] = units / TIMER
         yield from _file_steps(root, changes)
-        if self.is_due and has_systemd(root):
+        if self.is_due and is_run_by_systemd(root.top):
             yield _tool_step("systemd-sysusers opensvc-hb.conf", is_final=False)
             yield _tool_step("systemd-tmpfiles --create opensvc-hb.conf", is_final=False)
             yield _tool_step(f"systemctl try-restart {DAEMON} {WEB}")
@@ -121,7 +121,7 @@ class Installation:
         if (root.var / "openha_tree.json").exists():
             yield _tool_step("hbmgr compat remove")
         present_units = " ".join(unit for unit in (DAEMON, WEB, TIMER) if (units / unit).exists())
-        if present_units and has_systemd(root):
+        if present_units and is_run_by_systemd(root.top):
             yield _tool_step(f"systemctl stop {present_units}")
         later_files = list(root.top.glob(BOOT_RULES.format("*")))
         for pattern in _LATER_FILES:
@@ -185,7 +185,7 @@ def run_command(options: argparse.Namespace, root: Root) -> ExitCode:
             )
         if not is_install and not has_package(root):
             warnings += _replica_warnings(root)
-        if terminal.changed and is_locked(str(root.lock)) and not has_systemd(root):
+        if terminal.changed and is_locked(str(root.lock)) and not is_run_by_systemd(root.top):
             warnings.append("the daemon still runs the previous program: restart it now")
         lines = [f"warning: {warning}" for warning in warnings if warning]
         terminal.report("\n".join([*lines, "done" if terminal.changed else "nothing to do"]))

@@ -104,6 +104,5 @@ class Terminal:
 
 
 def add_plan_options(parser: argparse.ArgumentParser, yes_help: str = "begin without a question") -> None:
-    """Add the options of each command that changes a cluster."""
     add_flag(parser, "--yes", yes_help)
     add_flag(parser, "--dry-run", "show the plan; change nothing")

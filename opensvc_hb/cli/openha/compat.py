@@ -203,7 +203,6 @@ def _refuse_foreign_files(prefix: Path, entries: Sequence[TreeEntry], old_tree: 
 
 
 def _is_unchanged(entry_path: Path, kind: EntryKind, digest: str) -> bool:
-    """Tell whether a file or link is unchanged since we created it."""
     try:
         if kind is EntryKind.LINK:
             return entry_path.is_symlink() and str(entry_path.readlink()) == digest

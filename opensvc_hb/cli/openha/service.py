@@ -170,7 +170,7 @@ class ServiceCommand(Command):
         from opensvc_hb.daemon.configuration.settings import read_settings
 
         try:
-            return read_settings(self.root.hb, under_root=self.root.top != Path("/")).openha_tree
+            return read_settings(self.root.hb, self.root.shares_machine).openha_tree
         except HbError:
             return None
 

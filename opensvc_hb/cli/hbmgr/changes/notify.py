@@ -50,7 +50,7 @@ def _ask_for_url() -> str:
 def _show_targets(options: argparse.Namespace, root: Root) -> ExitCode:
     url = read_url(root)
     targets = [] if url is None else [apprise.shown(target) for target in targets_of(url)]
-    program = read_settings(root.hb, under_root=str(root.top) != "/").notify
+    program = read_settings(root.hb, root.shares_machine).notify
     lines = [f"target {number}: {target}\n" for number, target in enumerate(targets, 1)]
     if program is not None:
         lines.append(f"program of hb.conf: {program}\n")
@@ -64,7 +64,7 @@ def _send_tests(options: argparse.Namespace, root: Root) -> ExitCode:
 
     if options.dry_run:
         raise WrongInvocation("notify test: has no dry run, because it changes nothing")
-    settings = read_settings(root.hb, under_root=str(root.top) != "/")
+    settings = read_settings(root.hb, root.shares_machine)
     url = read_url(root)
     if settings.notify is None and url is None:
         raise HbError(f"no URL is set, and {root.hb}/hb.conf names no command: hbmgr notify set")

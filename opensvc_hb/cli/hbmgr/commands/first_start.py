@@ -44,7 +44,6 @@ def prepare_first_start(options: argparse.Namespace, root: Root, services: Seque
 
 
 def require_safe_first_start(root: Root, services: Sequence[str] | None) -> None:
-    """Refuse a new service whose start would endanger its data."""
     reply = _ask_daemon(root, services)
     for svcname in reply.get("new", ()):
         refusals = _refusals(root, reply["node"], svcname)

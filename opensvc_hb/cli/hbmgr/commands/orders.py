@@ -22,7 +22,6 @@ MOVE_WARNING_S = 10.0
 
 
 def require_safe_stop(options: argparse.Namespace, node_root: Root, names: list[str] | None) -> None:
-    """Raise Refused unless these services may stop."""
     from opensvc_hb.cli.before_stop import check_stop, compare_before_move
 
     if options.force:

@@ -18,7 +18,7 @@ from opensvc_hb.cli.hbmgr.commands.orders import (
     warn_of_unstarted_stacks,
 )
 from opensvc_hb.core.model.edge import RETRY_REASON
-from opensvc_hb.errors import ExitCode, WrongInvocation
+from opensvc_hb.errors import ExitCode, HbError, WrongInvocation
 from opensvc_hb.linux.tracking import mount_flag
 from opensvc_hb.node.daemon_queries import DaemonRefused, query_daemon, query_status
 from opensvc_hb.node.paths import Root
@@ -62,8 +62,6 @@ def _run_verb(options: argparse.Namespace, node_root: Root) -> ExitCode:
     if is_move and exit_code == ExitCode.DONE:
         warn_of_unstarted_stacks(options, node_root, services)
     if exit_code in (ExitCode.DONE, ExitCode.PARTLY):
-        from opensvc_hb.cli.hbmgr.forced import persist_forced_state
-
         persist_forced_state(node_root, options.command, services)
     return exit_code
 
@@ -114,6 +112,34 @@ def _require_unmounted(node_root: Root, services: Sequence[str]) -> None:
         node = mount_flag.mounting_node(node_root, name)
         if node:
             raise DaemonRefused({"code": ExitCode.REFUSED, "error": mount_flag.mounted_text(name, node)})
+
+
+def persist_forced_state(root: Root, verb: str, services: Sequence[str] | None) -> None:
+    """A later daemon knows a script-driven service by its started flag, so a forced state changes it."""
+    if verb not in ("force-start", "force-stop"):
+        return
+    from opensvc_hb.agent.adapters.script_services import declare_states
+    from opensvc_hb.agent.config.script_lines import find_script_service
+    from opensvc_hb.agent.support.lock import LockHeldError, service_lock
+
+    for name, instance in query_daemon(root, {"request": "instances"}).get("instances", {}).items():
+        svcname = str(instance["service"])
+        if services is not None and name not in services and svcname not in services:
+            continue
+        if find_script_service(root, svcname) is None:
+            continue
+        try:
+            # Hold the service's lock, because the daemon may restart the service at once and change the flag.
+            with service_lock(root, svcname, 0.0):
+                state = str(query_daemon(root, {"request": "instance", "service": name}).get("state"))
+                declare_states(root, {svcname: state})
+        except LockHeldError:
+            continue  # an action is running, and will set the flag correctly itself
+        except OSError as error:
+            reason = f"{error.filename}: {error.strerror}"
+            raise HbError(
+                f"done, but a daemon that starts later will not know of it: {reason}: repeat it with sudo"
+            ) from error
 
 
 def _verb(

@@ -164,7 +164,6 @@ def events_text(entries: Sequence[JournalRecord], zone: tzinfo | None = None) ->
 
 
 def parse_since_option(command: str, text: str, now: datetime) -> datetime:
-    """Return the time that the option `--since` of a command names."""
     try:
         return parse_since(text, now)
     except ValueError as error:

@@ -3,12 +3,9 @@
 Reads this node's event journal, its copies of the peers' journals, and the files that the operator names.
 """
 
-from __future__ import annotations
-
 import textwrap
 from collections.abc import Collection, Sequence
 from datetime import datetime, tzinfo
-from typing import TYPE_CHECKING
 
 from opensvc_hb.cli.hbmgr.history.journals import Journals
 from opensvc_hb.cli.hbmgr.history.lines import away_text, clock_text, local_moment
@@ -79,9 +76,6 @@ def _wrap_line(line_prefix: str, text: str) -> str:
 # -- the current state, if it differs from the outcome of the last move ----------------------------
 # Otherwise an operator who asks why a service is down would mistake an old move for the answer.
 
-
-if TYPE_CHECKING:
-    from opensvc_hb.cli.hbmgr.history.story import Story
 
 _RUNNING_STATES = ("STARTED", "FROZEN_START", "STARTING")
 

@@ -65,7 +65,6 @@ def dated_cause_text(outage: Outage, time_zone: tzinfo | None = None) -> str:
 
 
 def away_text(outage: Outage, now_s: float) -> str:
-    """Return how long a service was down."""
     return length_text(*outage.duration_range(now_s), outage.is_measured)
 
 

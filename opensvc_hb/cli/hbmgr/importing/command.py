@@ -252,7 +252,6 @@ def _verified_status(ask_daemon: QueryDaemon) -> NodeStatus:
 
 
 def is_imported(root: Root) -> bool:
-    """Tell whether an installation was imported on this node."""
     return (root.var / RECORD_NAME).exists()
 
 

@@ -86,7 +86,6 @@ def convert_file(path: Path, convert: _Convert, draft: ImportDraft, required: bo
 
 
 def convert_node_line(path: Path, line_number: int, line: str, import_draft: ImportDraft) -> str:
-    """Return a line of `nodes`."""
     name, *extra_columns = line.split()
     if extra_columns:
         import_draft.note(path, line_number, f"only the first column counts, as in OpenHA: {name}")
@@ -104,7 +103,6 @@ def _must_be_lower_case(path: Path, line_number: int, column: str, name: str, dr
 
 
 def convert_monitor_line(path: Path, lineno: int, line: str, draft: ImportDraft) -> str:
-    """Return a line of `monitor`."""
     columns = line.split()
     link_type = columns[1] if len(columns) > 1 else ""
     column_count = _COLUMN_COUNTS.get(link_type)
@@ -119,7 +117,6 @@ def convert_monitor_line(path: Path, lineno: int, line: str, draft: ImportDraft)
 
 
 def convert_service_line(path: Path, lineno: int, line: str, draft: ImportDraft) -> str:
-    """Return a line of `services`."""
     columns = line.split()
     if line[0] in " \t":
         draft.note(path, lineno, f"begins with a blank: OpenHA reads no name there, here it is {columns[0]}")

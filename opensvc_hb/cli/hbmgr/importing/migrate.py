@@ -64,7 +64,6 @@ class Migration:
         return f"hbmgr migrate {self.source.directory}"
 
     def status(self) -> NodeStatus:
-        """Return our daemon's status document."""
         answer = self.query({"request": "status"})
         if not answer.get("ok"):
             raise Refused(str(answer.get("error") or "the daemon does not say what it knows"))

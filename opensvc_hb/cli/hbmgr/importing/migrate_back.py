@@ -9,11 +9,9 @@ states, is restarted, and all steps are done from the beginning.
 """
 
 from collections.abc import Mapping, Sequence
-from pathlib import Path
 
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.agent.run_tool import run_systemctl
-from opensvc_hb.cli.hbmgr import drop_in
 from opensvc_hb.cli.hbmgr.importing import migrate
 from opensvc_hb.cli.hbmgr.importing.command import give_order, is_as_imported, stopped_at_import
 from opensvc_hb.cli.hbmgr.importing.guardian import dismiss_guardian
@@ -33,6 +31,7 @@ from opensvc_hb.daemon.configuration.settings import read_settings
 from opensvc_hb.daemon.openha.beside import MONITOR, Programs
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.clock import wait_until
+from opensvc_hb.linux.kernel_files import is_run_by_systemd
 from opensvc_hb.node.atomic_file import replace_file
 from opensvc_hb.node.status_types import UP, NodeStatus
 
@@ -83,7 +82,7 @@ def migrate_to_openha(job: Migration) -> tuple[str, ...]:
     in_openha = _services_in_openha(job, status)
     old_mtimes = _hand_over(job, status, local_states, in_openha)
     _undo_unless_version_fits(job, status)
-    if drop_in.has_systemd(job.root):  # somebody may have disabled OpenHA's unit
+    if is_run_by_systemd(job.root.top):  # somebody may have disabled OpenHA's unit
         run_systemctl("enable", UNIT)
     job.report("OpenHA runs")
     stopped_names = [name for name in _names_to_unfreeze(job, status, local_states) if name in in_openha]
@@ -92,7 +91,7 @@ def migrate_to_openha(job: Migration) -> tuple[str, ...]:
 
 
 def _require_usable_openha(job: Migration) -> None:
-    settings = read_settings(job.root.hb, under_root=job.root.top != Path("/"))
+    settings = read_settings(job.root.hb, job.root.shares_machine)
     if settings.protocol is Protocol.NATIVE:
         raise Refused(
             "protocol = native: OpenHA would not be understood, and each node would take the other for dead. "
@@ -210,13 +209,11 @@ def _services_in_openha(migration: Migration, status: NodeStatus) -> set[str]:
 
 
 def _openha_service_lines(migration: Migration) -> list[str]:
-    """Return the lines of OpenHA's file of services without the blank ones."""
     lines = migration.source.services.read_text(encoding="utf-8", errors="replace").splitlines()
     return [line for line in lines if line.strip()]
 
 
 def other_node(migration: Migration, status: NodeStatus, name: str) -> str:
-    """Return the other of a service's two nodes."""
     return next(str(node) for node in status["services"][name]["nodes"] if node != migration.node)
 
 

@@ -66,7 +66,6 @@ class ImportPlan:
 
 
 def make_plan(source: OpenHaSetup, root: Root, node: str, openha_runs: bool = False) -> ImportPlan:
-    """Return what importing an installation on this node would do."""
     draft = ImportDraft(source, root, node, openha_runs, list(source.errors), list(source.notes))
     _check_other_installations(source, root, draft)
     bytes_by_name = {
@@ -158,7 +157,7 @@ def _validate_files(draft: ImportDraft, file_bytes: Mapping[str, bytes | None]) 
         if nodes is not None and node not in nodes:
             draft.error(openha.nodes, 0, "", f"this node, {node}, is not listed (have {', '.join(nodes)})")
         service_lines = try_read(lambda: read_services(temp_dir / "services")) or ()
-        settings = try_read(lambda: read_settings(temp_dir, under_root=root.top != Path("/")))
+        settings = try_read(lambda: read_settings(temp_dir, root.shares_machine))
         if settings is not None and settings.protocol is not Protocol.BOTH:
             message = "is not both after all: remove it there, and import again"
             draft.error(root.hb / "conf.d", 0, "protocol", message)
@@ -191,7 +190,6 @@ def _validate_services(draft: ImportDraft, lines: Sequence[ServiceLine], nodes: 
 
 
 def _note_tunables(openha: OpenHaSetup, draft: ImportDraft) -> None:
-    """Report the effect of each tunable."""
     tunable_effects = {
         "HEARTBEAT_TALK_DELAY_ON_START": "has no counterpart: wait_for_peer of hb.conf (90 s) is how long a "
         "node waits for a peer that it has not heard yet, and a start follows as soon as the peer agrees",

@@ -13,6 +13,7 @@ from pathlib import Path
 from opensvc_hb.cli.hbmgr import drop_in
 from opensvc_hb.daemon.openha.beside import DAEMON_NAMES, MONITOR
 from opensvc_hb.errors import ConfigurationError
+from opensvc_hb.linux.kernel_files import is_run_by_systemd
 from opensvc_hb.linux.managers.unit_quoting import condition_path, quoted_word
 from opensvc_hb.linux.process.programs import (
     start_detached,
@@ -52,7 +53,6 @@ def disable_openha(root: Root, program_dirs: Sequence[Path]) -> None:
 
 
 def enable_openha(root: Root, program_dirs: Sequence[Path]) -> None:
-    """Enable OpenHA's programs again by restoring their execute permission."""
     # Raises ConfigurationError if a program's mode cannot be changed.
     for program_dir in program_dirs:
         for program in _program_files(program_dir):
@@ -67,7 +67,7 @@ def start_openha(root: Root, init_script: Path) -> None:
     # drop-in makes the unit run the init script's `restart`. The daemons then belong to the unit, which stops
     # the services at shutdown, and survive a failing script. Raises ConfigurationError if the script fails.
     command = [str(init_script), "restart"]
-    uses_systemd = drop_in.has_systemd(root) and _has_unit(root)
+    uses_systemd = is_run_by_systemd(root.top) and _has_unit(root)
     if uses_systemd:
         override_path = Path("/run/systemd/system") / f"{UNIT}.d" / "opensvc-hb.conf"
         override_path.parent.mkdir(parents=True, exist_ok=True)

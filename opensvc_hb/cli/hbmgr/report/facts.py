@@ -113,7 +113,6 @@ def build(
     now_s: float,
     remarks: Sequence[str] = (),  # notes on missing journals, to be shown in the report
 ) -> Report:
-    """Build the report for a period from the journals."""
     records, clock_remarks = merge_journals([journal for journal in journals if journal])
     if not records:
         return Report(since_s, now_s, (), (), (), (), tuple(remarks))
@@ -134,7 +133,6 @@ def build(
 
 
 def _orders(records: Sequence[TimedRecord], histories: Mapping[str, History]) -> Iterator[Order]:
-    """Yield each operator's command with its outcome."""
     ends: dict[tuple[str, str], tuple[OrderOutcome, str]] = {}
     for _at_s, record in records:
         facts = record.facts

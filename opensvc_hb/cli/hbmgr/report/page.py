@@ -41,7 +41,6 @@ def _service_sort_key(history: History) -> tuple[bool, bool]:
 
 
 def _escape(text: str) -> str:
-    """Escape untrusted text for HTML."""
     return escape(printable(text))
 
 
@@ -56,7 +55,6 @@ class _ReportPage:
         self._period_s = max(report.end_s - report.begin_s, 1e-3)
 
     def text(self, is_served: bool) -> str:
-        """Return the whole page."""
         report = self._report
         nodes = _escape(" and ".join(report.nodes)) or "no node"
         utc_off = f"{local_moment(report.end_s, self._zone):%z}"

@@ -166,7 +166,6 @@ def without_private_values(text: str) -> str:
 
 
 def mask_secrets(text: str, secrets: Iterable[str]) -> str:
-    """Return a text with `MASK` in the place of each secret."""
     forms: set[str] = set()
     for secret in secrets:
         if len(secret) >= SECRET_CHARS_MIN and not _HARMLESS_WORDS.fullmatch(secret):
@@ -216,7 +215,6 @@ class PrivateLine(NamedTuple):
 
 
 def private_lines(text: str) -> dict[int, PrivateLine]:
-    """Return the private lines by their numbers."""
     raw_lines = text.split("\n")
     found = {}
     # The readers differ on whether an indented line is a key. The line is private if it is so for one reader.

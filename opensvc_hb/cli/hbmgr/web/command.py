@@ -149,7 +149,6 @@ def build_pages(root: Root, has_buttons: bool = False) -> dict[str, Page]:
 
 
 def parse_address(text: str) -> tuple[str, int]:
-    """Return the host and the port of `--listen`."""
     match = _ADDRESS_PATTERN.fullmatch(text)
     if match is None or int(match["port"]) > 65535:
         raise WrongInvocation(f"web --listen {text}: write ADDRESS:PORT, such as 127.0.0.1:8480")

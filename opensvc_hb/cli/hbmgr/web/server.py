@@ -286,7 +286,6 @@ def _host_of(header: str) -> str:
 
 
 def is_loopback(host: str) -> bool:
-    """Tell whether a host is `localhost` or a loopback address."""
     try:
         return ipaddress.ip_address(host).is_loopback
     except ValueError:

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from opensvc_hb.agent.support.lock import service_lock
-from opensvc_hb.cli.hbmgr.forced import persist_forced_state
+from opensvc_hb.cli.hbmgr.commands.services import persist_forced_state
 from opensvc_hb.daemon.control.server import ControlServer
 from opensvc_hb.linux.tracking import started_flag
 from opensvc_hb.node.paths import Root

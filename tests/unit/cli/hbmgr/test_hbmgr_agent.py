@@ -137,7 +137,7 @@ def test_daemon_restarts_after_agent_version_changes(tmp_path, monkeypatch):
         return SimpleNamespace(stdout="2\n", stderr="")
 
     monkeypatch.setattr(agent_driver, "_run", run)
-    monkeypatch.setattr(agent_driver.drop_in, "has_systemd", lambda _root: True)
+    monkeypatch.setattr(agent_driver, "is_run_by_systemd", lambda _root: True)
     with pytest.raises(Refused, match="OSVC_PYTHON=python3 in /etc/default/opensvc"):
         agent_driver.install(root)
     assert ran[-1] == "systemctl"
