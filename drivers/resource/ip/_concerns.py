@@ -1,18 +1,17 @@
 """Finds what prevents an address from being taken on this node."""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
+from typing import Any
 
-from opensvc_hb.agent.resource import (
-    Finding,
-    ResourceContext,
-)
+from opensvc_hb.agent.resource import Finding, ResourceContext
 from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.network.addresses import Address, Interface, NetState
 from opensvc_hb.linux.network.uplinks import NO_LINK_TEXT, has_uplink
+from opensvc_hb.linux.readings import shared
 
 IFUPDOWN_STATES = Path("/run/network")  # ifdown empties the state file of an interface
-_STOPPED_STATES = ("STOPPED", "FROZEN_STOP")
+_STOPPED_STATES = frozenset({"STOPPED", "FROZEN_STOP"})
 
 
 def link_findings(interface: Interface) -> Iterator[Finding]:
@@ -49,10 +48,14 @@ def netmask_concerns(
 def is_stopped_everywhere(context: ResourceContext) -> bool:
     if len(context.nodes) == 1:
         return True
-    services = context.ask_daemon({"request": "status"}).get("status", {}).get("services", {})
-    instance_states = []
-    for service in services.values():
-        if service.get("service") == context.svcname:
-            for instance in service.get("instances", {}).values():
-                instance_states.append(instance.get("state"))
-    return bool(instance_states) and all(state in _STOPPED_STATES for state in instance_states)
+    return context.svcname in _stopped_svcnames(context.ask_daemon)
+
+
+@shared
+def _stopped_svcnames(ask_daemon: Callable[[Mapping[str, Any]], Mapping[str, Any]]) -> set[str]:
+    svcnames = set()
+    for service in ask_daemon({"request": "status"}).get("status", {}).get("services", {}).values():
+        states = {instance.get("state") for instance in service.get("instances", {}).values()}
+        if states and states <= _STOPPED_STATES:
+            svcnames.add(service.get("service"))
+    return svcnames

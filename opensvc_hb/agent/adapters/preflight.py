@@ -49,6 +49,7 @@ from opensvc_hb.errors import ConfigurationError, ConfigurationErrors, HbError
 from opensvc_hb.linux.managers.systemd_unit import Run
 from opensvc_hb.linux.managers.unit_groups import units_of
 from opensvc_hb.linux.managers.unit_ties import ordering_cycle
+from opensvc_hb.linux.readings import one_round
 from opensvc_hb.linux.tracking.mount_flag import mounting_node
 from opensvc_hb.linux.tracking.started_flag import is_started
 from opensvc_hb.node.comparison_records import DescribedFact
@@ -70,9 +71,10 @@ def node_findings(loader: Loader, units: Iterable[str] = ()) -> tuple[Finding, .
     checker = _NodeChecker(loader, Occasion.CHECK)
     checker.read_units(units)
     findings: list[Finding] = []
-    for svcname in (*checker.svcnames(), NODE_ITSELF):
-        with contextlib.suppress(HbError):
-            findings += checker.findings(svcname)
+    with one_round():
+        for svcname in (*checker.svcnames(), NODE_ITSELF):
+            with contextlib.suppress(HbError):
+                findings += checker.findings(svcname)
     return tuple(findings)
 
 

@@ -56,6 +56,10 @@ class FakeNetwork:
             return module("ip._probe").OtherHost(STRANGER, str(address) in self.elsewhere)
         return None
 
+    def is_answered(self, here, address, targets, wait_s):
+        self.did.append(f"ask {address}")
+        return str(address) in self.elsewhere
+
     def was_claimed(self, address):
         return self.was_disturbed
 

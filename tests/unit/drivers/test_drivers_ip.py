@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 
 from opensvc_hb.agent.resource import UNREACHED, ActionError, Status
 from opensvc_hb.linux.network.addresses import IpRecord
+from opensvc_hb.linux.readings import one_round
 from tests.unit.driver_loader import checked, module, obstacle_of
 from tests.unit.drivers.fake_network import MAC, STRANGER, FakeNetwork, at, ip
 
@@ -587,6 +588,15 @@ def test_host_using_address_of_stopped_service_is_reported(tmp_path, nodes, stat
     assert len(checked(made)) == is_reported
     if is_reported:
         assert checked(made)[0].startswith("37.59.71.26 is answered for by 02:00:00:00:00:99")
+
+
+@pytest.mark.parametrize("is_taken", [False, True])
+def test_check_of_many_services_probes_in_full_only_an_address_that_answers(tmp_path, is_taken):
+    network = FakeNetwork(elsewhere=("37.59.71.26",) if is_taken else ())
+    made, _ = ip(tmp_path, network, context_changes={"nodes": ("deb1",)})
+    with one_round():
+        assert len(checked(made)) == is_taken
+    assert network.did == ["ask 37.59.71.26", *is_taken * ["probe 37.59.71.26 eth0"]]
 
 
 @pytest.mark.parametrize("at_s", [0.0, 1000.0])

@@ -225,7 +225,7 @@ class _ConfigChecker:
             self._add([finding._replace(service=hb_names.get(finding.service, finding.service))])
         self._add(sources.disabled_services(declarations.disabled))
         self._add(openha_warnings(self._root, running_daemons(), is_locked(str(self._root.lock))))
-        self._add(sources.stop_obstacles(self._root, self._node, declarations.services))
+        self._add(sources.stop_obstacles(self._root, declarations.services))
         self._add(sources.installation_findings(self._root))
 
     def _report_with_daemon(self, summary: str, comparison: Mapping[str, Any]) -> CheckReport:

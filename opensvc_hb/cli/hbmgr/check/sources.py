@@ -7,7 +7,9 @@ runs too are in `daemon/configuration/self_check.py`.
 import time
 from collections.abc import Collection, Iterable, Iterator, Sequence
 
+from opensvc_hb.agent import run_tool
 from opensvc_hb.agent.adapters.declaration import Declaration
+from opensvc_hb.agent.config.script_lines import find_script_service
 from opensvc_hb.agent.service.writable_programs import writable_warning
 from opensvc_hb.cli.hbmgr.check.slow_stops import longest_stops
 from opensvc_hb.cli.hbmgr.installation import incomplete_units, outdated_installation
@@ -16,6 +18,7 @@ from opensvc_hb.core.model.relations import RelationKind
 from opensvc_hb.daemon.configuration.settings import Settings
 from opensvc_hb.daemon.watchers.node_health import unwritable_dir_error
 from opensvc_hb.daemon.watchers.silence_history import DISK_AS_NODE, HOUR_S, read_silences, silences_path
+from opensvc_hb.linux.tracking import busy
 from opensvc_hb.node.finding.record import ADVICE, WARNING, Finding
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.services_table import ServiceLine, services_path
@@ -27,6 +30,8 @@ FIRST_WEEK_MIN_TIMEOUT_S = 5.0
 WEEK_HOURS = 7 * 24
 TIMEOUT_CHOICES_S = (2, 3, 4, 5, 7, 10, 15, 20, 30, 45, 60, 90, 120, 180)
 STOP_SHARE = 0.15  # the fraction of the timeout that an isolated node has for a clean stop
+_THAW_WAIT_S = 2.0
+_TURN_WAIT_S = 8.0
 
 
 def remarks(subject: str, texts: Iterable[object]) -> list[Finding]:
@@ -88,16 +93,14 @@ def former_logins(root: Root, members: Sequence[str]) -> list[Finding]:
     return [finding.as_advisory() for finding in faults("logins", texts)]
 
 
-def stop_obstacles(root: Root, node: str, services: Sequence[Declaration]) -> Iterator[Finding]:
+def stop_obstacles(root: Root, services: Sequence[Declaration]) -> Iterator[Finding]:
     """Report each service that runs here, and cannot stop."""
-    from opensvc_hb.agent.adapters.node import NodeAdapter
-    from opensvc_hb.agent.config.script_lines import find_script_service
-
-    adapter = NodeAdapter(root, node)
     for service in services:
         if find_script_service(root, service.svcname) is not None:
             continue
-        for obstacle in adapter.stop_obstacles(service.svcname, 2.0):
+        obstacles = list(busy.stop_obstacles(service.holds, _THAW_WAIT_S))
+        obstacles += busy.systemd_obstacles(service.holds, run_tool.run, str(root.run), _TURN_WAIT_S)
+        for obstacle in obstacles:
             finding = Finding.of(
                 "needs-repair/cannot-move", WARNING, subject=service.svcname, reason=obstacle
             )
