@@ -11,6 +11,7 @@ Runs in: the runner process and the workers it forks, each of which takes one ca
 
 import abc
 import contextlib
+import threading
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from functools import partial
@@ -18,6 +19,7 @@ from functools import partial
 from opensvc_hb.agent.adapters.declaration import Declaration, Declarations
 from opensvc_hb.agent.adapters.declare import declare, declare_as, is_duplicate
 from opensvc_hb.agent.config.sections import READY_LIMIT_S
+from opensvc_hb.agent.drivers import DRIVER_ERRORS
 from opensvc_hb.agent.monitoring.lapsed_reservations import keep_reservations
 from opensvc_hb.agent.monitoring.resource_monitor import pre_monitor, ready_within_s, stranded_rids
 from opensvc_hb.agent.monitoring.stops_by_hand import noted_stops
@@ -68,6 +70,7 @@ class Agent(abc.ABC):
     def __init__(self, root: Root) -> None:
         self._root = root
         self.is_kept = False  # True if the last start left this worker process reusable
+        self._loader_lock = threading.Lock()
         self._kept_units: KeptUnits | None = None
         self._round_units: KeptUnits | None = None  # those units, during a round that uses them
 
@@ -136,8 +139,14 @@ class Agent(abc.ABC):
     def note_reason(self, reason: str) -> None:  # noqa: B027  # optional
         """Learn why the daemon has ordered the next action."""
 
-    def prefetch(self, svcname: str) -> None:  # noqa: B027  # optional
-        """Do in advance what a start only reads."""
+    def prefetch(self, svcname: str) -> None:
+        """Build a service, and make the slow, read-only checks of its start. Runs in: many threads."""
+        with contextlib.suppress(*DRIVER_ERRORS), contextlib.ExitStack() as afterwards:  # a start asks again
+            with self._loader_lock:
+                service = self.loader().service(svcname, cluster=True)
+            for member in service.enabled:
+                afterwards.callback(member.resource.clear_up)  # with an open socket, no worker is reused
+                member.resource.ask_ahead()
 
     @contextlib.contextmanager
     def round_of(self, svcnames: Sequence[str]) -> Iterator[None]:

@@ -65,16 +65,6 @@ class EmbeddedAgent(Agent):
         )
         return run_action(self._loader, service, "start", _CLUSTER_OPTIONS, may_begin=may_begin)
 
-    def prefetch(self, svcname: str) -> None:
-        """Build a service for a start that may follow, and run the slow, read-only checks of that start."""
-        self._renew_loader()
-        with contextlib.suppress(HbError, OSError):  # the start will report the error
-            service = self._loader.service(svcname, cluster=True)
-            for member in service.enabled:
-                member.resource.ask_ahead()
-            for member in service.members:
-                member.resource.clear_up()  # close sockets, or this worker would not be reused for the start
-
     def stop(self, svcname: str, at_once: bool = False, grace_s: float | None = None) -> int:
         """Stop the service as with --cluster, even if it is frozen; return the exit status.
 

@@ -148,12 +148,6 @@ class InstalledAdapter(Agent):
             self._calls.wait_until_idle(svcname)
             return self._start_now(svcname, may_begin) if may_begin() else 1
 
-    def prefetch(self, svcname: str) -> None:
-        with contextlib.suppress(*DRIVER_ERRORS), contextlib.ExitStack() as afterwards:  # a start asks again
-            for member in self.loader().service(svcname).enabled:
-                afterwards.callback(member.resource.clear_up)
-                member.resource.ask_ahead()
-
     def _start_now(self, svcname: str, may_begin: Callable[[], bool]) -> int:
         if started_flag.was_killed_by_guardian(self._root, svcname):
             # A script may take its stale lock file for a running program.
