@@ -25,7 +25,7 @@ from opensvc_hb.guardian.client import Guardian, GuardianUp, GuardianUpdate
 
 # While many actions run, results and heartbeats wait this long to be handled together.
 # Storing, announcing and acknowledging each result separately would take more CPU time than the actions do.
-BATCH_WAIT_S = 0.025
+BATCH_WAIT_S = 0.1
 # A regular heartbeat has an echo from each link: its slot is written, and the peers answer. On a quiet node
 # these events wait for this share of the time until the next timer, so that one turn handles them all.
 ECHO_WAIT_SHARE = 0.02

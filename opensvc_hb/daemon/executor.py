@@ -29,6 +29,7 @@ from opensvc_hb.daemon.journal.writer import JournalThread
 from opensvc_hb.daemon.notifications.entry_log import log_entry
 from opensvc_hb.daemon.store.thread import StoreThread
 from opensvc_hb.daemon.watchers.status_cache import StatusCache
+from opensvc_hb.daemon.watchers.status_schedule import FEW_ACTIONS
 from opensvc_hb.guardian.client import Guardian
 from opensvc_hb.links.manager import Links
 from opensvc_hb.linux.clock import boottime
@@ -36,7 +37,6 @@ from opensvc_hb.runner.client.api import Runner
 
 log = logging.getLogger("monitor")
 
-FEW_ACTIONS = 4  # with more starts and stops at once, they compete for the processors
 SLICE = 50  # how many deferred effects run in a row; they take a few milliseconds
 # Logging is delayed this long after a query to the link listeners or after a service's start, so that it does
 # not compete with them for the interpreter and the CPUs.

@@ -11,6 +11,8 @@ PARALLEL = 2
 BATCH_MAX = 128
 SLOW_GROUP_SIZE_MAX = 32  # the largest group of services whose checks are slow, or were never timed
 QUICK_CHECK_S = 0.05  # a service whose check takes no longer than this may be checked in a large group
+FEW_ACTIONS = 4  # with more starts and stops at once, they compete for the processors
+CROWDED_STEP_S = 3.0  # the checks after those actions are then made together, at this interval
 _FIRST_PASS_STEP_S = 1.0  # the longest gap between groups in the first pass, so that all are known soon
 
 
@@ -31,7 +33,7 @@ class StatusSchedule:
     Each evaluation is a process, whose beginning costs as much as several checks. So the services of a group
     share one: they have the same place in the interval, and those that are watched have one place in theirs.
     Slow services have their own, smaller groups, so that they do not delay quick ones. A check after an
-    action does not wait for others, and a service that may have kept its group from finishing is checked
+    action waits for no periodic one, and a service that may have kept its group from finishing is checked
     separately.
 
     A check that an event has asked for waits only for others of its kind. If a periodic check of its service
@@ -106,7 +108,8 @@ class StatusSchedule:
         self._in_action.discard(svcname)
         if svcname in self._phase_s:
             self._mark_stale(svcname)
-            self._make_urgent(svcname, now)
+            is_crowded = len(self._in_action) > FEW_ACTIONS
+            self._make_urgent(svcname, (now // CROWDED_STEP_S + 1) * CROWDED_STEP_S if is_crowded else now)
 
     def _mark_stale(self, svcname: str) -> None:
         if svcname in self._running_groups:

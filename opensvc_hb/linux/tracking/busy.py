@@ -3,7 +3,7 @@
 A stop itself releases processes, NFS exports and nested mounts, so they are no obstacles.
 """
 
-import functools
+import math
 import os
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -24,8 +24,10 @@ from opensvc_hb.linux.storage.disks import volume_name
 from opensvc_hb.linux.storage.mounts import Mount, hidden_by, mounts_at, read_mounts, unmount_order
 from opensvc_hb.linux.tracking.data_paths import is_below
 from opensvc_hb.node.ownership import Holding, HoldingKind
+from opensvc_hb.node.state_file import StateFile
 
 THAW_WAIT_S = 20.0  # how long a stop waits for a backup to thaw a file system
+_ANSWER_VALID_S = 1.0
 
 
 def stop_obstacles(holdings: Sequence[Holding], wait_s: float, top: Path = Path("/")) -> Iterator[str]:
@@ -63,18 +65,16 @@ def systemd_obstacles(
     running_unit = next(filter(unit_groups.processes_of, unit_groups.units_of(holdings)), None)
     if running_unit is None:
         return []
-    try:
-        with turn_at_systemd(runtime_dir, patience_s):
-            _ask_systemd(run, int(boottime()))
-    except HbError:
-        return [f"systemd does not answer, and so cannot stop {running_unit}: if that lasts, reboot -ff"]
+    answered_at = StateFile(f"{runtime_dir}/systemd.answered", float)  # shared by the stops of all services
+    with turn_at_systemd(runtime_dir, patience_s):
+        if boottime() - answered_at.read(-math.inf) < _ANSWER_VALID_S:
+            return []
+        try:
+            Unit(SYSTEMD_ITSELF, run).properties(ORDER_LIMIT_S)  # the running unit may be a template
+        except HbError:
+            return [f"systemd does not answer, and so cannot stop {running_unit}: if that lasts, reboot -ff"]
+        answered_at.try_write(boottime())
     return []
-
-
-@functools.lru_cache(maxsize=1)
-def _ask_systemd(run: Run, _second: int) -> None:
-    """Raise HbError without an answer. One answer serves all services that are examined in this second."""
-    Unit(SYSTEMD_ITSELF, run).properties(ORDER_LIMIT_S)  # the running unit may be a template
 
 
 def _swap_obstacles(top: Path, is_of_service: Callable[[str], bool]) -> Iterator[str]:

@@ -19,8 +19,8 @@ from opensvc_hb.core.model.node_state import Liveness
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import ActionVerb, Avail, State
 from opensvc_hb.daemon.event_loop import BATCH_WAIT_S, EventLoop
-from opensvc_hb.daemon.executor import FEW_ACTIONS
 from opensvc_hb.daemon.inbox import Inbox
+from opensvc_hb.daemon.watchers.status_schedule import FEW_ACTIONS
 from opensvc_hb.links.carrier import LinkRole
 from opensvc_hb.links.manager import Links
 from opensvc_hb.links.network.unicast import UnicastCarrier

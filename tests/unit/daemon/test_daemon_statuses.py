@@ -128,6 +128,21 @@ def test_services_whose_actions_just_finished_are_probed_first_and_together():
     assert schedule.take_due(59.5) == ("07", "40")
 
 
+def test_probes_after_a_crowd_of_actions_are_made_together_unless_an_event_asks():
+    names = [f"{number:02}" for number in range(20)]
+    schedule = StatusSchedule(60.0)
+    schedule.set_services(names, 0.0)
+    play(schedule, until=30.0)
+    for name in names:
+        schedule.action_began(name)
+    for number, name in enumerate(names[:3]):
+        schedule.action_ended(name, 30.5 + number)
+    schedule.probe_next("01", 32.6)
+    assert schedule.take_due(32.6) == ("01",)
+    assert schedule.next_at() == 33.0
+    assert schedule.take_due(33.0) == ("00", "02")
+
+
 def test_one_slow_probe_does_not_classify_service_as_slow():
     schedule = StatusSchedule(60.0)
     schedule.set_services(["a", "b"], 0.0)

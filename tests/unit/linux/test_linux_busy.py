@@ -130,3 +130,17 @@ def test_silent_systemd_is_an_obstacle_for_a_unit_that_runs(tmp_path, monkeypatc
     monkeypatch.setattr(busy.unit_groups, "processes_of", lambda _unit: runs)
     holdings = [Holding(HoldingKind.UNIT, "web.service")]
     assert len(busy.systemd_obstacles(holdings, systemctl, str(tmp_path), 0.0)) == count
+
+
+def test_one_answer_of_systemd_serves_the_stops_of_a_second(tmp_path, monkeypatch):
+    times = []
+
+    def systemctl(argv, _limit_s):
+        times.append(busy.boottime())
+        return CommandResult(argv, 0, "ActiveState=active", "")
+
+    monkeypatch.setattr(busy.unit_groups, "processes_of", lambda _unit: True)
+    for now in (10.0, 10.9, 11.1):
+        monkeypatch.setattr(busy, "boottime", lambda now=now: now)
+        busy.systemd_obstacles([Holding(HoldingKind.UNIT, "web.service")], systemctl, str(tmp_path), 0.0)
+    assert times == [10.0, 11.1]
