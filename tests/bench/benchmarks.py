@@ -29,6 +29,7 @@ from tests.bench.pacemaker import Pacemaker
 from tests.bench.plan import LONG_SAMPLES, SAMPLES, Plan, column_of, services_text
 from tests.bench.rented.comparison import measure_rented_servers
 from tests.bench.service_limit import bench_limit, bench_small
+from tests.lab.watch import Outcome
 from tests.nodes import LabError
 
 COMPARED = (OpensvcWithDisk, Pacemaker, Keepalived)
@@ -125,6 +126,7 @@ def _idle_with_addresses(plan: Plan, kind: idle_sites.Kind) -> None:
                 site = running.enter_context(Site())
                 site.boot(files)
                 idle_sites.begin(site, setup, kind, count)
+                running.enter_context(site.watch.expecting(Outcome.UNTOUCHED))
                 cells.append((setup.column, count, site))
         meters = [partial(idle_sites.processor_s, site) for _column, _count, site in cells]
         for (column, count, site), percent in zip(cells, idle.cpu_percents(meters, plan.watch_s)):

@@ -67,7 +67,7 @@ KINDS = {
 
 def begin(site: Site, setup: Setup, kind: Kind, count: int) -> None:
     """Return when n1 runs all services."""
-    addresses = {f"s{number}": site.switch.address(100 + number, USERS_CABLE) for number in range(count)}
+    addresses = {f"s{number}": site.address_on(100 + number, USERS_CABLE) for number in range(count)}
     for node in site.nodes:
         for name in addresses:
             if kind is KINDS["script"]:
@@ -90,9 +90,7 @@ def _begin_ours(site: Site, timeout_s: float, kind: Kind, addresses: dict[str, s
     links = f"n1 dio {HEARTBEAT_DISK} 0 {timeout_s:g}\nn2 dio {HEARTBEAT_DISK} 64 {timeout_s:g}\n"
     for number in (1, 2):
         for cable in CABLES:
-            links += (
-                f"n{number} unicast {cable} {site.switch.address(3 - number, cable)} 5010 {timeout_s:g}\n"
-            )
+            links += f"n{number} unicast {cable} {site.address_on(3 - number, cable)} 5010 {timeout_s:g}\n"
     site.n1.run("hbmgr keygen")
     key = site.n1.run("cat /etc/opensvc/hb/key")
     for node in site.nodes:

@@ -53,6 +53,14 @@ class CleanSystem:
                 ["cp", "--archive", stock_system(suite, packages.split(), label), root], check=True
             )
 
+    def write(self, files: Mapping[str, str], mode: int | None = None) -> None:
+        """Write texts at their paths below the root. Without a mode, a script is executable."""
+        for name, text in files.items():
+            path = self.root / name
+            path.parent.mkdir(parents=True, exist_ok=True)
+            path.write_text(text)
+            path.chmod(mode or (0o755 if text.startswith("#!") else 0o644))
+
     def run(self, script: str, timeout_s: float = 600.0) -> str:
         """Run lines of shell there; return what they printed. Any that fails fails the test."""
         enter = ["unshare", "--mount", "--pid", "--fork", "--kill-child", "sh", "-c", INSIDE, "enter"]

@@ -6,6 +6,7 @@ cable stays cut while its node is off and on again.
 """
 
 import subprocess
+from typing import Protocol
 
 from tests.lab.machine import Machine
 from tests.nodes import LabError
@@ -14,7 +15,14 @@ ALREADY_GONE = ("Cannot find device", "No such device")
 """What `ip` says of an interface that the kernel removed before it, or meanwhile."""
 
 
-def run_ip(network_of: Machine, batch: str) -> None:
+class Networked(Protocol):
+    """A machine or a node, whose process 1 has a network of its own."""
+
+    name: str
+    pid: int
+
+
+def run_ip(network_of: Networked, batch: str) -> None:
     """Run a batch of `ip` commands of this machine in the network of one of the lab."""
     argv = ["nsenter", f"--net=/proc/{network_of.pid}/ns/net", "ip", "-batch", "-"]
     done = subprocess.run(argv, input=batch, text=True, capture_output=True, timeout=30, check=False)

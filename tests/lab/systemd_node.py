@@ -4,7 +4,7 @@
         n1.run("systemctl start opensvc-hb")
 
 It boots from a root directory in a second or two, in namespaces and a control group of its own, so nothing
-outlives it. There is no shared disk: for that there is `Lab`, and for a kernel of its own the VM tier.
+outlives it. It has no network: `rack.py` builds clusters of such nodes.
 """
 
 from __future__ import annotations
@@ -87,12 +87,14 @@ class SystemdNode(ClusterNode):
         self.name = name
         self.devices = devices
         self.group = f"opensvc-hb-lab-{system.root.parent.name}-{name}"
-        (system.root / "etc/hostname").write_text(f"{name}\n")
-        (system.root / "etc/machine-id").write_text("")
+        self.is_on = False
+        if (system.root / "etc/hostname").read_text() != f"{name}\n":  # otherwise it has run before
+            system.write({"etc/hostname": f"{name}\n", "etc/machine-id": ""})
 
     def __enter__(self) -> SystemdNode:
         quiet = {"stdin": subprocess.DEVNULL, "stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
         self._outside = subprocess.Popen(apart(BOOT, self.system.root, self.group, *self.devices), **quiet)
+        self.is_on = True
         JUDGE.watch(self)
         self.wait_for(lambda: self.pid, "process 1 is there")
         self.plug_in()
@@ -119,6 +121,7 @@ class SystemdNode(ClusterNode):
 
     def _end_processes(self) -> None:
         JUDGE.forget(self)
+        self.is_on = False
         self._outside.kill()
         self._outside.wait()
         self.wait_for(lambda: not self._is_grouped(), "its control group is gone")
@@ -146,14 +149,6 @@ class SystemdNode(ClusterNode):
     def wait(self, command: str, text: str) -> None:
         """Return when a command prints a text."""
         self.wait_for(lambda: text in self.status(command), f"{command}: {text}")
-
-    def connect(self, other: SystemdNode, interface: str = "eth1") -> None:
-        """Lay a cable between two nodes."""
-        inside = ["nsenter", "--net", "--target", str(self.pid)]
-        peer = ["peer", "name", interface, "netns", str(other.pid)]
-        subprocess.run([*inside, "ip", "link", "add", interface, "type", "veth", *peer], check=True)
-        for number, node in enumerate((self, other), 1):
-            node.run(f"ip address add 10.9.0.{number}/24 dev {interface} && ip link set {interface} up")
 
     def shell(self, script: str, timeout_s: float = LIMIT_S, stdin: int = subprocess.DEVNULL) -> Result:
         ended = self._run(script, timeout_s, stdin)

@@ -5,11 +5,8 @@ unattended-upgrades finds a newer C library in a local repository, and needresta
 The nodes are namespaces, so they have no AppArmor. cloud-init reads only files of its own node.
 """
 
-import subprocess
-from pathlib import Path
-
+from tests.lab.rack import Server
 from tests.lab.rented_site import ROUTER, RentedServer, RentedSite
-from tests.lab.systemd_node import SystemdNode
 
 SERVICE_ADDRESS = "198.51.100.10"
 NEW_VERSION = "+night"  # the end of the newer library's version
@@ -30,7 +27,6 @@ dpkg-deb -Znone --build tree libc6.deb; rm -r tree
 {{ dpkg-deb --field libc6.deb; echo Filename: ./libc6.deb; stat -c 'Size: %s' libc6.deb
   echo "SHA256: $(sha256sum <libc6.deb | cut -d' ' -f1)"; }} >Packages
 """
-_MAKE_LAN = f"ip link add lan address 02:00:00:00:01:00 up type bridge; ip address add {ROUTER}/24 dev lan"
 USER_DATA = """\
 #cloud-config
 manage_etc_hosts: true
@@ -63,27 +59,26 @@ systemctl start --no-block apt-daily-upgrade.service
 class UbuntuLikeServer(RentedServer):
     """A server in the router's local network."""
 
-    def __init__(self, root: Path, router: SystemdNode) -> None:
-        super().__init__(root, router)
-        (root / "etc/systemd/network/eth0.network").unlink()
-        (root / "etc/cloud/cloud-init.disabled").unlink()
-        seed = root / "var/lib/cloud/seed/nocloud"
-        seed.mkdir(parents=True)
-        (seed / "meta-data").write_text(f"instance-id: {self.name}\nlocal-hostname: {self.name}\n")
-        (seed / "user-data").write_text(USER_DATA)
-        (seed / "network-config").write_text(NETWORK_CONFIG.format(address=self.address, router=ROUTER))
+    plug_in = Server.plug_in
 
-    def plug_in(self) -> None:
-        self._router.run(f"ip link show lan || {{ {_MAKE_LAN}; }}")
-        inside = ["nsenter", "--net", "--target", str(self._router.pid), "ip", "link", "add", self.name]
-        peer = ["peer", "name", "eth0", "address", f"02:00:00:00:00:0{self.name[1:]}", "netns", str(self.pid)]
-        subprocess.run([*inside, "master", "lan", "up", "type", "veth", *peer], check=True)
+    def __init__(self, *arguments) -> None:
+        super().__init__(*arguments)
+        (self.system.root / "etc/cloud/cloud-init.disabled").unlink()
+
+    def network_files(self) -> dict[str, str]:
+        seed = "var/lib/cloud/seed/nocloud"
+        return {
+            f"{seed}/meta-data": f"instance-id: {self.name}\nlocal-hostname: {self.name}\n",
+            f"{seed}/user-data": USER_DATA,
+            f"{seed}/network-config": NETWORK_CONFIG.format(address=self.address, router=ROUTER),
+        }
 
 
 class UbuntuLikeSite(RentedSite):
     """Three such servers, each with nginx."""
 
-    label = "ubuntu-like"
-    packages = "ufw netplan.io cloud-init needrestart unattended-upgrades nginx"
-    preparation = PREPARE
     server_type = UbuntuLikeServer
+
+    def __init__(self) -> None:
+        packages = "ufw netplan.io cloud-init needrestart unattended-upgrades nginx"
+        super().__init__("ubuntu-like", packages, PREPARE)

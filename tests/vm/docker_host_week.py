@@ -6,7 +6,7 @@ import itertools
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
-from tests.lab.week.watch import now_s
+from tests.lab.watch import now_s
 from tests.lab.week.week_base import LIMIT_S, Trait
 from tests.vm.docker_host_bed import DIRECT_LINK, DockerHostBed
 from tests.vm.readme_beds import SERVICE_ADDRESS

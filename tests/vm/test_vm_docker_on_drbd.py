@@ -10,10 +10,10 @@ import pytest
 
 from tests.documented import excerpt
 from tests.evidence import on_failure
+from tests.lab.watch import Outcome, now_s
 from tests.lab.week.machine_events import cut_power
-from tests.lab.week.watch import now_s
 from tests.lab.week.week_base import type_on
-from tests.lab.week.week_judge import Event, Outcome
+from tests.lab.week.week_judge import Event
 from tests.nodes import on_each
 from tests.vm.docker_host_bed import CLIENTS_LINK, DIRECT_LINK, DIRECT_NETWORK, GROUP, STACKS_DIR
 from tests.vm.docker_host_week import DockerHostWeek

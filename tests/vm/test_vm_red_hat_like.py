@@ -6,7 +6,7 @@ They are Debian. The chapters share the machines, so this is one test.
 import json
 import re
 
-from tests.lab.week.watch import now_s
+from tests.lab.watch import Outcome, now_s
 from tests.lab.week.week_base import as_sudo_user
 from tests.nodes import on_each
 from tests.vm.red_hat_like import VOLUME_GROUP, RedHatLikeBed, denials, labelled_disk
@@ -101,10 +101,8 @@ def test_the_readme_s_replicated_cluster_takes_over_under_selinux(make_bed, vm_i
         tell("the node is back")
         on_each(bed.nodes, have_the_habits)
         on_each(bed.nodes, expect_no_denials)
-        application = week.processes()
-        lose_the_module(n1)
-        assert week.processes() == application
-        assert week.lost_rows() == []
+        with week.watch.expecting(Outcome.UNTOUCHED):
+            lose_the_module(n1)
         assert week.take_resets() == []
         tell("the active node has lost the module")
     n2.run("apt-get remove --yes opensvc-hb", POLICY_LIMIT_S).check()

@@ -26,6 +26,7 @@ def measure_docker_host(plan: Plan) -> None:
         host = WholeHost(site)
         host.set_up_with_proxy()
         host.n1.run(f"hbmgr add {SERVICE} --docker --ip {ADDRESS}", LIMIT_S, presses_enter=True)
+        host.find_stacks_in_service()
         host.deploy_many_stacks()
         host.expect_green()
         for _ in range(plan.times(LONG_SAMPLES)):

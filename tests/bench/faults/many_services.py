@@ -12,10 +12,11 @@ from functools import partial
 from tests.bench import goals, idle_sites
 from tests.bench.faults.samples import installed
 from tests.bench.faults.setups import Ours
-from tests.bench.faults.site import READY_LIMIT_S, USERS_CABLE, Server, Site, wait, write
+from tests.bench.faults.site import READY_LIMIT_S, USERS_CABLE, Site, wait, write
 from tests.bench.faults.table import TIMEOUT_S
 from tests.bench.figures import MANAGER, OURS, Target
 from tests.bench.plan import LONG_SAMPLES, Plan, say, services_text
+from tests.lab.rack import Server
 
 _PLAIN_START = """
 systemctl start {units}

@@ -21,7 +21,6 @@ from tests.bench.faults.applications import LOCAL_SETTINGS, Application, install
 from tests.bench.faults.setups import Setup
 from tests.bench.faults.site import (
     ADDRESS,
-    DATA_DISK,
     HOSTS,
     READY_LIMIT_S,
     USERS_CABLE,
@@ -32,21 +31,19 @@ from tests.bench.faults.site import (
 )
 from tests.bench.figures import PATIENCE_S
 from tests.bench.programs import redis_client
+from tests.lab.server_site import INSTALL
+from tests.lab.watch import Outcome
 from tests.nodes import LabError
 
 SETTLE_S = 15.0  # the least time for which the service runs before the fault
 QUIET_S = 10.0  # the longest turn after a fault
 _TURN = threading.Lock()
-_INSTALL = """
-mkdir -p /root/.ssh; ssh-keygen -q -t ed25519 -N '' -f /root/.ssh/id_ed25519
-cp /root/.ssh/id_ed25519.pub /root/.ssh/authorized_keys
-echo "n1,n2 $(cat /etc/ssh/ssh_host_ed25519_key.pub)" >/root/.ssh/known_hosts
+_INSTALL = f"""
 rm /etc/systemd/system/multi-user.target.wants/* /etc/systemd/system/timers.target.wants/*
 rm -f /etc/systemd/system/sockets.target.wants/docker.socket
 systemctl enable ssh
-systemctl mask systemd-sysctl systemd-modules-load systemd-binfmt systemd-pstore console-getty
 systemctl mask systemd-udevd systemd-udev-trigger ldconfig
-"""
+{INSTALL}"""
 
 
 @dataclass(frozen=True)
@@ -78,9 +75,9 @@ def _move_to_broken_node(site: Site, setup: Setup) -> None:
 FAULTS = {
     "power": Fault(goals.POWER_CUT, lambda site, _: site.n1.kill(), has_listener=True),
     "crash": Fault(goals.CRASH, _signal("KILL")),
-    "cable": Fault(goals.CABLE, lambda site, _: site.n1.pull_cable(USERS_CABLE)),
+    "cable": Fault(goals.CABLE, lambda site, _: site.n1.set_carrier(has_carrier=False)),
     "ifdown": Fault(goals.IFDOWN, _ifdown),
-    "disk": Fault(goals.DISK, lambda site, _: site.n1.fail_disk(DATA_DISK)),
+    "disk": Fault(goals.DISK, lambda site, _: site.n1.set_disks(["data"], are_connected=False)),
     "hang": Fault(goals.HANG, _signal("STOP")),
     "move": Fault(goals.FAILED_MOVE, _move_to_broken_node),
     "switch": Fault(goals.SWITCHOVER, _move),
@@ -128,7 +125,6 @@ def installed(setup: Setup) -> Iterator[Files]:
         setup.install(system)
         write(system, "/etc/hosts", HOSTS)
         write(system, "/etc/resolv.conf", "")
-        write(system, "/etc/machine-id", "")
         yield Files(2 * [(changes, stock)])
 
 
@@ -164,7 +160,8 @@ def take_sample(
 
 def _waits_s(site: Site, setup: Setup, fault: Fault) -> dict[str, float]:
     listener = Client(site, "listen") if fault.has_listener else None
-    time.sleep(SETTLE_S + random.uniform(0, setup.period_s))
+    with site.watch.expecting(Outcome.UNTOUCHED):
+        time.sleep(SETTLE_S + random.uniform(0, setup.period_s))
     with _TURN:
         if ADDRESS not in site.n1.run("ip -brief address"):
             raise LabError("the service has left n1 before the fault")

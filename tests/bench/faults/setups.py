@@ -63,7 +63,7 @@ class Setup:
         """Add the files with which both nodes boot."""
 
     def configure(self, site: Site, application: Application) -> None:
-        """Do what an administrator does once. Nothing may start at boot: cables and disks come later."""
+        """Do what an administrator does once. Nothing may start at boot: `begin` chooses the moment."""
         owner = f"$(stat --format %u:%g {application.data})"
         site.n1.run(f"mkfs.ext4 -q -E root_owner={owner} {DATA_DISK}")
 
@@ -115,6 +115,7 @@ class OursWithAgent(Ours):
     installation = """
     grep -qs ^OSVC_PYTHON= /etc/default/opensvc || echo OSVC_PYTHON=python3 >>/etc/default/opensvc
     mkdir -p /var/lib/opensvc/node /var/lib/opensvc/lock
+    echo 'd /dev/mapper' >/etc/tmpfiles.d/mapper.conf
     ln -sf /bin/udevadm /sbin/
     dpkg --install --force-depends /today/opensvc-hb_*.deb
     """
@@ -236,7 +237,7 @@ class PacemakerSetup(Setup):
 
     def configure(self, site: Site, application: Application) -> None:
         super().configure(site, application)
-        client = site.switch.address(CLIENT, USERS_CABLE)
+        client = site.address_on(CLIENT, USERS_CABLE)
         script = _PCS.format(
             application=application, disk=DATA_DISK, address=ADDRESS, client=client, period_s=self.period_s
         )
@@ -263,7 +264,7 @@ def corosync_conf(site: Site) -> str:
     for node in site.nodes:
         rings = ""
         for ring, cable in enumerate(reversed(CABLES)):
-            rings += f"    ring{ring}_addr: {site.switch.address(node.number, cable)}\n"
+            rings += f"    ring{ring}_addr: {site.address_on(node.number, cable)}\n"
         members += MEMBER.format(name=node.name, number=node.number, rings=rings)
     return re.sub(r" *(token|consensus): .*\n", "", COROSYNC).format(nodes=members)
 

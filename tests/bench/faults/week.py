@@ -64,6 +64,9 @@ def _play(plan: Plan, number: int, site: Week) -> dict[Event, Observation]:
     with plan.attempt(f"week {number}"), site:
         for event in EVENTS:
             seen[event] = observe(site, event)
+            harms = seen[event].seen.harms(event.outcome)
+            if harms:
+                plan.failures.append(f"week {number}, {event.name}: {harms}")
             wait_s = max(seen[event].waits_s[service] for service in CLIENTS)
             say(f"week {number}, {event.name}: {wait_s:.1f} s, load {os.getloadavg()[0]:.1f}")
     return seen

@@ -17,6 +17,7 @@ from tests.bench.rented.pacemaker_week import PacemakerWeek
 from tests.lab.week.machine_events import cut_power
 from tests.lab.week.week_events import EVENTS
 from tests.lab.week.week_judge import Event, observe
+from tests.nodes import LabError
 from tests.vm.bed import Bed
 from tests.vm.image import ensure_image
 from tests.vm.kept_clusters import NewBed, disk_with, restore_kept_cluster
@@ -87,8 +88,10 @@ def _play(plan: Plan, column: str, week: KernelWeek) -> list[Sample]:
     with plan.attempt(f"the faults of rented servers, {column}"):
         week.take_resets()  # the first boot is none
         for fault in plan.times(LONG_SAMPLES) * FAULTS:
-            seen = observe(week, fault)
-            sample = Sample(fault, max(seen.waits_s.values()), len(week.take_resets()), len(seen.lost_rows))
+            waits_s, _needless_wait_s, seen = observe(week, fault)
+            if seen.overlaps:
+                raise LabError(f"{fault.name}: {seen.overlaps}")
+            sample = Sample(fault, max(waits_s.values()), len(week.take_resets()), len(seen.lost_writes))
             samples.append(sample)
             outcome = f"{sample.wait_s:.1f} s, {sample.resets} resets, {sample.lost_rows} lost rows"
             say(f"{column}, {fault.name}: {outcome}, load {os.getloadavg()[0]:.1f}")

@@ -11,7 +11,7 @@ import platform
 import tarfile
 from collections.abc import Mapping, Sequence
 
-from tests.lab.stacks.stack_files import ROWS, SERVE, write_files
+from tests.lab.stacks.stack_files import ROWS, SERVE
 from tests.lab.systemd_node import SystemdNode
 
 HOST = "client:5000"
@@ -61,11 +61,12 @@ class Registry:
     """Its server runs as a unit of the client."""
 
     def __init__(self, client: SystemdNode) -> None:
+        self._system = client.system
         self._root = client.system.root
         busybox = (self._root / "usr/bin/busybox").read_bytes()
         programs = {"bin/busybox": busybox, "bin/serve": SERVE.encode(), "www/cgi-bin/rows": ROWS.encode()}
         self._base = _layer(programs, _APPLETS)
-        write_files(self._root, {"srv/registry/serve.py": _SERVER, "srv/registry/v2/index.html": "{}"})
+        client.system.write({"srv/registry/serve.py": _SERVER, "srv/registry/v2/index.html": "{}"})
         client.run("systemd-run --quiet --unit registry python3 /srv/registry/serve.py")
         client.wait(f"curl --silent http://{HOST}/v2/", "{}")
 
@@ -93,7 +94,7 @@ class Registry:
         files = {f"manifests/{reference}": text for reference in ("latest", _digest(text.encode()))}
         if holds_last_layer:
             files[f"blobs/{manifest['layers'][-1]['digest']}.held"] = ""
-        write_files(self._root / "srv/registry/v2" / name, files)
+        self._system.write({f"srv/registry/v2/{name}/{path}": text for path, text in files.items()})
 
     def release_layers(self) -> None:
         for path in self._root.glob("srv/registry/v2/*/blobs/*.held"):

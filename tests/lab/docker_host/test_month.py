@@ -6,7 +6,6 @@ On a busy machine, MONTH_TIMEOUT=20 gives an isolated node more time than the de
 
 import os
 import re
-import time
 
 import pytest
 
@@ -23,6 +22,7 @@ from tests.lab.docker_host.whole_host import (
 )
 from tests.lab.stacks.stack_files import EDGE
 from tests.lab.stacks.stack_host import ADDRESS, LIMIT_S, SERVICE, docker_site, wait_until_none
+from tests.lab.watch import Outcome
 from tests.waiting import poll
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
@@ -54,8 +54,8 @@ class Month(WholeHost):
         self.registry.publish("blog", 1)
         self.up("blog", database_stack("blog", "blog"), {"blog": ["blog:/files", "blog-db:/var/lib/db"]})
         self.up("manager", MANAGER, {})
-        wait_until_none(lambda: self.missing_words("192.0.2.1"))
-        self.store("before-add", "192.0.2.1")
+        wait_until_none(self.missing_words)
+        self.store("before-add")
 
     def add(self) -> None:
         """A container on the spare node stops the command. Then Enter accepts each proposal."""
@@ -67,6 +67,7 @@ class Month(WholeHost):
         output = self.n1.run(recipe_line(f"hbmgr add {SERVICE}"), LIMIT_S, presses_enter=True)
         assert "The other nodes cannot run docker any more" in output
         assert "warning" not in output
+        self.find_stacks_in_service()
         self.expect_data()
         self.expect_green()
         assert "nothing to do" in self.n1.run(f"hbmgr add {SERVICE} --docker", LIMIT_S)
@@ -264,27 +265,45 @@ class Month(WholeHost):
     def remove(self) -> None:
         self.store("before-remove")
         self.active.run(recipe_line(f"hbmgr remove {SERVICE}"), LIMIT_S, presses_enter=True)
-        own_address = f"192.0.2.{self.active.name[1:]}"
-        wait_until_none(lambda: self.missing_words(own_address))
+        self.address = f"192.0.2.{self.active.number}"
+        wait_until_none(self.missing_words)
         assert f"{SERVICE}-disk" not in self.active.run("findmnt")
         assert "manager-manager-1" in self.active.run("docker ps")
         self.active.shut_down()
         self.active.power_on()
-        wait_until_none(lambda: self.missing_words(own_address))
+        wait_until_none(self.missing_words)
         self.spare.run("systemctl start docker; docker ps", LIMIT_S)
 
 
-STEPS = [name for name, value in vars(Month).items() if callable(value) and not name.startswith("_")]
+STEPS = {
+    Month.prepare: Outcome.STAYS,
+    Month.add: Outcome.STAYS,
+    Month.use_the_spare_node: Outcome.UNTOUCHED,
+    Month.update: Outcome.STAYS,
+    Month.deploy_more: Outcome.STAYS,
+    Month.cut_power: Outcome.MAY_MOVE,
+    Month.let_containers_deploy: Outcome.STAYS,
+    Month.pull_from_git: Outcome.UNTOUCHED,
+    Month.lose_the_network: Outcome.MAY_MOVE,
+    Month.back_up_and_prune: Outcome.MAY_MOVE,
+    Month.restart_docker: Outcome.STAYS,
+    Month.break_docker: Outcome.MAY_MOVE,
+    Month.use_live_restore: Outcome.MAY_MOVE,
+    Month.freeze_our_daemon: Outcome.MAY_MOVE,
+    Month.let_containers_fail: Outcome.UNTOUCHED,
+    Month.need_things_outside: Outcome.MAY_MOVE,
+    Month.cut_power_at_a_pull: Outcome.MAY_MOVE,
+    Month.grow: Outcome.STAYS,
+    Month.compare_starts: Outcome.MAY_MOVE,
+    Month.remove: Outcome.STAYS,
+}
 
 
 @pytest.mark.timeout(2400)
 def test_client_finds_all_data_and_the_newest_releases(workdir, needs_root):
-    chosen = os.environ.get("MONTH_STEPS", "").split() or STEPS
-    assert set(chosen) <= set(STEPS)
+    names = [step.__name__ for step in STEPS]
+    chosen = {*names[:2], *(os.environ.get("MONTH_STEPS", "").split() or names)}
+    assert chosen <= set(names)
     with docker_site() as site:
         site.boot(workdir, ["data"])
-        month = Month(site)
-        for step in STEPS:
-            if step in (*STEPS[:2], *chosen):
-                print(f"==== {time.strftime('%T')} {step}")
-                getattr(month, step)()
+        site.watch.play(Month(site), {step: STEPS[step] for step in STEPS if step.__name__ in chosen})

@@ -1,14 +1,14 @@
 """Debian's newest docker with containerd's store, on a host that also has a proxy, units and a backup job."""
 
 import re
-import time
 
 import pytest
 
 from tests.lab.docker_host.whole_host import STACKS_DIR, WholeHost, database_stack, recipe_line, web_stack
-from tests.lab.server_site import Server, Site
-from tests.lab.stacks.stack_files import write_files
-from tests.lab.stacks.stack_host import ADDRESS, LIMIT_S, PACKAGES, SERVICE, wait_until_none
+from tests.lab.rack import Server
+from tests.lab.server_site import Site
+from tests.lab.stacks.stack_host import LIMIT_S, PACKAGES, SERVICE, wait_until_none
+from tests.lab.watch import Outcome
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 
@@ -54,7 +54,7 @@ class Story(WholeHost):
     def prepare(self) -> None:
         self.set_up_with_proxy("--timeout 20")
         assert "snapshotter" in self.n1.run("docker info --format '{{.ServerVersion}} {{.DriverStatus}}'")
-        write_files(self.n1.system.root, HOST_FILES)
+        self.n1.system.write(HOST_FILES)
         self.up("blog", database_stack("blog"), {"blog": ["blog:/files", "blog-db:/var/lib/db"]})
         self.up("wiki", web_stack("wiki"), {"wiki": ["wiki:/files"]})
         self.n1.run(
@@ -62,20 +62,19 @@ class Story(WholeHost):
         )
         mounts = ["/etc/docker/volumes:/files", "/etc/letsencrypt:/tls:ro", "/srv/owned/queue:/queue"]
         self.up("mail", web_stack("mail", volumes=mounts), {"mail": ["mail:/files"]})
-        wait_until_none(lambda: self.missing_words("192.0.2.1"))
-        self.store("before-add", "192.0.2.1")
+        wait_until_none(self.missing_words)
+        self.store("before-add")
 
     def add(self) -> None:
         """Enter takes both units. The line that `add` prints for the job ends its warning."""
         output = self.n1.run(recipe_line(f"hbmgr add {SERVICE}"), LIMIT_S, presses_enter=True)
+        self.find_stacks_in_service()
         self.expect_data()
         self.n2.run(f"test ! -e {STACKS_DIR}; test $(stat --format %U /srv/owned) = daemon")
         self.expect_finding("/etc/cron.d/backup")
         self.n1.run("hbmgr status")
         line = re.search("Write (@daily.*) as its line", " ".join(output.split()))[1]
-        write_files(
-            self.n1.system.root, {"etc/cron.d/backup": f"{line}\n", "etc/letsencrypt/cert.pem": "april"}
-        )
+        self.n1.system.write({"etc/cron.d/backup": f"{line}\n", "etc/letsencrypt/cert.pem": "april"})
         self.expect_finding("/etc/letsencrypt/cert.pem")
         self.n1.run(
             f"hbmgr sync {SERVICE}; {RUN_JOB}; runuser -u nobody -- hbmgr status {SERVICE} --here", LIMIT_S
@@ -93,7 +92,7 @@ class Story(WholeHost):
         self.expect_data()
         assert self.n2.run(f"{RUN_JOB}; find /var/backups/stacks -name compose.yaml")
         assert self.n2.run("docker exec mail-mail-1 cat /tls/cert.pem") == "april"
-        assert "before-add" in self.ask("wiki", address=f"{ADDRESS}:8002")
+        assert "before-add" in self.ask("wiki", port=8002)
         self.expect_green()
 
     def return_after_an_isolation(self) -> None:
@@ -111,20 +110,23 @@ class Story(WholeHost):
             LIMIT_S,
         )
         self.active.run(f"hbmgr remove {SERVICE} --yes", LIMIT_S)
-        wait_until_none(lambda: self.missing_words(f"192.0.2.{self.active.name[1:]}:8002"))
+        self.address = f"192.0.2.{self.active.number}"
+        self.client.wait_for(
+            lambda: "before-add" in self.ask("wiki", port=8002), "nginx passes it on", LIMIT_S
+        )
+
+
+STEPS = {
+    Story.prepare: Outcome.STAYS,
+    Story.add: Outcome.STAYS,
+    Story.cut_power: Outcome.MAY_MOVE,
+    Story.return_after_an_isolation: Outcome.MAY_MOVE,
+    Story.remove: Outcome.STAYS,
+}
 
 
 @pytest.mark.timeout(1200)
 def test_what_lives_around_docker_moves_with_it(workdir, needs_root):
     with Site("docker-host", PACKAGES, NEWEST) as site:
         site.boot(workdir, ["data"])
-        story = Story(site)
-        for step in (
-            story.prepare,
-            story.add,
-            story.cut_power,
-            story.return_after_an_isolation,
-            story.remove,
-        ):
-            print(f"==== {time.strftime('%T')} {step.__name__}")
-            step()
+        site.watch.play(Story(site), STEPS)

@@ -9,9 +9,10 @@ from typing import NamedTuple
 
 from tests.documented import excerpt
 from tests.lab.docker_host.registry import HOST, Registry
-from tests.lab.server_site import Server, Site
-from tests.lab.stacks.stack_files import EDGE, server, write_files
-from tests.lab.stacks.stack_host import ADDRESS, LIMIT_S, SERVICE, StackHost, wait_until_none
+from tests.lab.rack import Server
+from tests.lab.server_site import Site
+from tests.lab.stacks.stack_files import EDGE, server
+from tests.lab.stacks.stack_host import ADDRESS, LIMIT_S, SERVICE, StackHost
 from tests.waiting import poll
 
 STACKS_DIR = "/opt/stacks"
@@ -117,14 +118,14 @@ class WholeHost(StackHost):
         self.words.update({host: [] for host in folders})
 
     def set_daemon_json(self, node: Server, **more: object) -> None:
-        write_files(node.system.root, {"etc/docker/daemon.json": json.dumps({**SETTINGS, **more})})
+        node.system.write({"etc/docker/daemon.json": json.dumps({**SETTINGS, **more})})
 
-    def missing_words(self, address: str = ADDRESS) -> str:
+    def missing_words(self) -> str:
         for host, release in self.releases.items():
-            answer = self.ask(host, address=address)
+            answer = self.ask(host)
             if not re.search(rf"(?m)^{host}:\S+ release={release}\b", answer):
                 return f"{host} should have the release {release}, and answers: {answer}"
-        return super().missing_words(address)
+        return super().missing_words()
 
     def expect_data(self) -> None:
         self.expect_data_on(self.active)
@@ -145,15 +146,6 @@ class WholeHost(StackHost):
         assert not node.status("pgrep --list-name 'dockerd|containerd|docker-proxy|httpd'")
         assert not re.search(rf"/var/lib/docker|{SERVICE}-disk", node.status("cat /proc/1/mountinfo"))
         assert not node.run("find /var/lib -maxdepth 2 -path '*/docker/*' -o -path '*/containerd/*'")
-
-    def expect_green(self) -> None:
-        """No command has the nodes compared: they must find that out by themselves."""
-
-        def complaint(node: Server) -> str:
-            is_well = node.status("hbmgr health >/dev/null && echo well")
-            return "" if is_well else f"{node.name}: {node.status('hbmgr status')}"
-
-        wait_until_none(lambda: complaint(self.active) or complaint(self.spare))
 
     def expect_finding(self, *texts: str) -> str:
         """Return the status, once it has all these texts."""
@@ -178,15 +170,13 @@ class WholeHost(StackHost):
         """The other node takes the address only when the isolated one runs nothing, and without its reset."""
         isolated = self.active
         earlier_resets = isolated.resets()
-        isolated.set_cable(is_connected=False)
-        isolated.set_disks(["hb"], are_connected=False)
+        isolated.set_isolated(True)
         assert poll(lambda: ADDRESS in self.spare.status("ip address"), LIMIT_S, pause_s=0.2)
         self.expect_nothing_on(isolated)
         print(isolated.status("tail -n 5 /var/log/opensvc/guardian.log /var/log/opensvc/stacks.log"))
         assert isolated.resets() == earlier_resets
         self.expect_move()
-        isolated.set_disks(["hb"], are_connected=True)
-        isolated.set_cable(is_connected=True)
+        isolated.set_isolated(False)
         self.expect_green()
 
     def switch(self) -> None:

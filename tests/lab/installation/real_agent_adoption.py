@@ -16,8 +16,9 @@ from tests.documented import excerpt
 from tests.lab.agents.trees import REAL
 from tests.lab.docker_node import FOREVER, write_image
 from tests.lab.installed_lab import CleanSystem
+from tests.lab.rack import Server
 from tests.lab.real_agent_system import AGENT_PACKAGES, put_agent
-from tests.lab.server_site import INSTALL, Server, Site
+from tests.lab.server_site import INSTALL, Site
 from tests.lab.tutorial_services import IMAGES, TEXT
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(1500)]

@@ -62,7 +62,7 @@ class Story:
     def __init__(self, site: RentedSite, kind: Kind) -> None:
         self.site = site
         self.kind = kind
-        for server in site.servers:
+        for server in site.nodes:
             server.run(kind.enabling)
         self.own_rules = self.rules()
         self.setup = (
@@ -70,7 +70,7 @@ class Story:
         )
 
     def rules(self) -> list[str]:
-        return [server.status(self.kind.listing) for server in self.site.servers]
+        return [server.status(self.kind.listing) for server in self.site.nodes]
 
     def fail_behind_the_providers_firewall(self) -> None:
         self.site.router.run("ip rule add ipproto udp dport 5010 blackhole")
@@ -81,7 +81,7 @@ class Story:
         self.site.router.run("ip rule delete ipproto udp dport 5010 blackhole")
 
     def form_the_cluster(self) -> None:
-        n1, n2, n3 = self.site.servers
+        n1, n2, n3 = self.site.nodes
         screen = n1.type(self.setup)
         assert f"on n2, open UDP port 5010 for {n1.address}" in screen
         assert f"open TCP port 2379 for {n1.address} and {n2.address} in {self.kind.label}" in screen
@@ -96,7 +96,7 @@ class Story:
         n1.run("for login in $(seq 8); do ssh -F /etc/ssh/opensvc-hb/n2.conf n2 true; done")
 
     def open_and_close_the_port_of_a_replica(self) -> None:
-        n1, n2, _ = self.site.servers
+        n1, n2, _ = self.site.nodes
         rules = self.rules()
         n2.run("systemd-run python3 -m http.server 7789")
         n2.wait("ss -tln", ":7789")
@@ -112,7 +112,7 @@ class Story:
         node.run(f"python3 <<END\n{program}END")
 
     def end_the_cluster(self) -> None:
-        n1, n2, _ = self.site.servers
+        n1, n2, _ = self.site.nodes
         self._open_for_drbd(n2, n1)
         n2.run("apt-get --yes purge opensvc-hb opensvc-hb-agent", timeout_s=300)
         assert n2.status(self.kind.listing) == self.own_rules[1]
@@ -128,8 +128,7 @@ def _connects(client, place: str) -> bool:
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize("kind", [UFW, FIREWALLD], ids=lambda kind: kind.label)
 def test_ports_open_only_for_the_cluster_and_other_rules_stay(workdir, needs_root, kind):
-    with RentedSite() as site:
-        site.label, site.packages, site.preparation = kind.label, kind.packages, kind.preparation
+    with RentedSite(kind.label, kind.packages, kind.preparation) as site:
         site.boot(workdir)
         story = Story(site, kind)
         story.fail_behind_the_providers_firewall()

@@ -6,7 +6,6 @@ stands in for Red Hat. A package of an OpenSVC agent 1.8 is made of the lab's st
 
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 
@@ -18,8 +17,9 @@ from tests.lab.agents.trees import make_tree
 from tests.lab.installed_lab import LAUNCHER, SERVICE, SUITES, CleanSystem, InstalledLab
 from tests.lab.lab_config import ProbeService
 from tests.lab.lease_scene import wait_for_takeover
+from tests.lab.rack import Rack
 from tests.lab.red_hat import HOST_VERSION, OUR_VERSION, SITE_PACKAGES, RedHat, find_pythons
-from tests.lab.systemd_node import SystemdNode
+from tests.lab.server_site import cluster_files, copy_of
 
 # Each test first installs a system, which takes minutes on a busy machine.
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(900)]
@@ -34,7 +34,6 @@ FIND_OURS = (
     "find / -xdev \\( -path " + " -o -path ".join(NOT_OURS) + " \\) -prune"
     " -o \\( -iname '*opensvc*' -o -path '/etc/opensvc/*' -o -path '/usr/local/cluster*' \\) -print"
 )
-MONITOR = "n1 net eth1 239.131.50.10 5010 10\nn2 net eth1 239.131.50.11 5011 10\n"
 CHECK = "\n[check#1]\ncheck = /usr/bin/test ! -e /run/unfit\ntimeout = 20\n"
 STATES = "hbmgr status | grep ^web"
 RPMS = "rpm --query --all | sort"
@@ -153,13 +152,9 @@ def dnf_install(folder):
 
 
 def start_cluster_with_openha_commands(n1, n2):
+    web = {"etc/opensvc/web.env": SERVICE.format(name="web") + CHECK, "srv/web": LAUNCHER.format(name="web")}
     for node in (n1, n2):
-        root = node.system.root
-        (root / "etc/opensvc/hb/nodes").write_text("n1\nn2\n")
-        (root / "etc/opensvc/hb/monitor").write_text(MONITOR)
-        (root / "etc/opensvc/web.env").write_text(SERVICE.format(name="web") + CHECK)
-        (root / "srv/web").write_text(LAUNCHER.format(name="web"))
-        (root / "srv/web").chmod(0o755)
+        node.system.write({**cluster_files(timeout_s=10), **web})
     n1.run("hbmgr keygen")
     key = "etc/opensvc/hb/key"
     subprocess.run(["cp", "--archive", n1.system.root / key, n2.system.root / key], check=True)
@@ -173,13 +168,9 @@ def start_cluster_with_openha_commands(n1, n2):
 
 
 def must_rejoin_after_power_cut(n1, n2):
-    # If the network namespace of n1 ended with its power, n2 would lose its own end of the cable.
-    with Path(f"/proc/{n1.pid}/ns/net").open("rb"):
-        n1.kill()
-        n2.wait("/srv/web status && echo runs", "runs")
-        n2.run("ip link delete eth1")
-    n1.__enter__()
-    n1.connect(n2)
+    n1.kill()
+    n2.wait("/srv/web status && echo runs", "runs")
+    n1.power_on()
     n2.wait(STATES, "STOPPED       STARTED")
 
 
@@ -210,11 +201,11 @@ def test_dnf_installs_upgrades_and_removes_the_packages_of_a_cluster(workdir, re
     red_hat.put_ours("/released", source=source_of(released.LAST))
     red_hat.put_ours("/today")
     red_hat.put_ours("/next", build_number=2)
-    subprocess.run(["cp", "--archive", red_hat.system.root, workdir / "n2"], check=True)
-    second = CleanSystem(workdir / "n2")
+    second = copy_of(red_hat.system, "n2")
     second.run(dnf_install("/released"))  # without a running systemd, as the installer of a system does it
-    with SystemdNode(red_hat.system, "n1") as n1, SystemdNode(second, "n2") as n2:
-        n1.connect(n2)
+    with Rack() as rack:
+        rack.turn_on([red_hat.system, second], images={})
+        n1, n2 = rack.nodes
         base_system = n1.run(RPMS)
         n1.run(dnf_install("/today"), DNF_LIMIT_S)
         assert "python3.12-cryptography-41.0.7" in n1.run(RPMS)

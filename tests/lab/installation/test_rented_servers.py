@@ -14,6 +14,7 @@ from tests.lab.rented_site import (
     RentedServer,
     RentedSite,
 )
+from tests.lab.watch import Outcome, Parts
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 
@@ -33,6 +34,7 @@ class Story:
     """What the administrator does, chapter by chapter."""
 
     def __init__(self, site: RentedSite) -> None:
+        self.watch = site.watch
         self.router = site.router
         self.n1 = site.n1
         self.n2 = site.n2
@@ -78,6 +80,7 @@ class Story:
         assert TOKEN not in screen
         self.expect_page("page", "the real", self.n1)
         assert self.n2.run("ls /var/lib/web") == "page\n"
+        self.watch.add(Parts("web", FLOATING, units=("web",)))
         self.expect_all_well()
 
     def keep_the_route(self) -> None:
@@ -119,7 +122,7 @@ class Story:
         self.n1.kill()
         self.expect_page("scheduled", "copied", self.n2)
         self.n2.run("echo new >/var/lib/web/on-n2")
-        self.n1.__enter__()
+        self.n1.power_on()
         self.n1.wait_state("web", "STOPPED")
         self.n2.run("svcmgr -s web syncnodes --force")
         assert self.n1.run("cat /var/lib/web/on-n2") == "new\n"
@@ -155,15 +158,19 @@ class Story:
         self.expect_all_well()
 
 
+STEPS = {
+    Story.form_the_cluster: Outcome.UNTOUCHED,
+    Story.add_the_service: Outcome.STAYS,
+    Story.keep_the_route: Outcome.STAYS,
+    Story.move_while_the_provider_fails: Outcome.MAY_MOVE,
+    Story.cut_the_power: Outcome.MAY_MOVE,
+    Story.share_the_witness: Outcome.STAYS,
+    Story.reinstall_the_witness: Outcome.UNTOUCHED,
+}
+
+
 @pytest.mark.timeout(2400)
 def test_two_commands_protect_a_service_on_rented_servers(workdir, needs_root):
     with RentedSite() as site:
         site.boot(workdir)
-        story = Story(site)
-        story.form_the_cluster()
-        story.add_the_service()
-        story.keep_the_route()
-        story.move_while_the_provider_fails()
-        story.cut_the_power()
-        story.share_the_witness()
-        story.reinstall_the_witness()
+        site.watch.play(Story(site), STEPS)

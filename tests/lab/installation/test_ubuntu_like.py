@@ -7,6 +7,7 @@ import pytest
 
 from tests.lab.rented_site import RentedServer
 from tests.lab.ubuntu_like import NEW_VERSION, NIGHT, SERVICE_ADDRESS, UbuntuLikeSite
+from tests.lab.watch import Outcome
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 
@@ -28,8 +29,8 @@ class Story:
 
     def __init__(self, site: UbuntuLikeSite) -> None:
         self.client = site.router
-        self.servers = site.servers
-        self.n1, self.n2, self.witness = site.servers
+        self.servers = site.nodes
+        self.n1, self.n2, self.witness = site.nodes
 
     def expect_service(self, node: RentedServer, text: str) -> None:
         self.client.wait_limit_s = node.wait_limit_s
@@ -95,11 +96,15 @@ class Story:
         assert self.n1.status("systemctl is-active nginx") == "inactive"
         assert int(self.client.run("systemctl stop client; tail -n 1 /run/waits")) <= NIGHT_WAIT_MAX_S
 
-    def cut_the_power(self, active: RentedServer, spare: RentedServer) -> None:
+    def cut_the_power_of_each(self) -> None:
+        self._cut_the_power(self.n2, self.n1)
+        self._cut_the_power(self.n1, self.n2)
+
+    def _cut_the_power(self, active: RentedServer, spare: RentedServer) -> None:
         active.run(f"echo copied from {active.name} >{PAGE}; svcmgr -s nginx syncnodes --force")
         active.kill()
         self.expect_service(spare, f"copied from {active.name}")
-        active.__enter__()
+        active.power_on()
         active.wait_state("nginx", "STOPPED")
         self.expect_all_well()
 
@@ -108,16 +113,19 @@ class Story:
         self.n1.type("sudo hbmgr remove nginx")
 
 
+STEPS = {
+    Story.have_the_habits: Outcome.UNTOUCHED,
+    Story.try_roots_login: Outcome.UNTOUCHED,
+    Story.make_the_cluster: Outcome.UNTOUCHED,
+    Story.switch: Outcome.MAY_MOVE,
+    Story.upgrade_unasked: Outcome.STAYS,
+    Story.cut_the_power_of_each: Outcome.MAY_MOVE,
+    Story.work_without_the_names: Outcome.STAYS,
+}
+
+
 @pytest.mark.timeout(1800)
 def test_the_readme_s_cluster_survives_a_night_of_upgrades_and_power_cuts(workdir, needs_root):
     with UbuntuLikeSite() as site:
         site.boot(workdir)
-        story = Story(site)
-        story.have_the_habits()
-        story.try_roots_login()
-        story.make_the_cluster()
-        story.switch()
-        story.upgrade_unasked()
-        story.cut_the_power(site.n2, site.n1)
-        story.cut_the_power(site.n1, site.n2)
-        story.work_without_the_names()
+        site.watch.play(Story(site), STEPS)

@@ -10,23 +10,19 @@ from opensvc_hb import __version__
 from tests import released
 from tests.built_packages import put_debs
 from tests.lab.agents.trees import make_tree
-from tests.lab.installation.released_playbooks import run_steps_after_upgrade
-from tests.lab.installed_lab import LAUNCHER, SERVICE, SUITES, CleanSystem
+from tests.lab.installed_lab import LAUNCHER, SERVICE, SUITE, SUITES, CleanSystem
+from tests.lab.server_site import Site, cluster_files
 from tests.lab.systemd_node import SystemdNode
 
 # Each test first installs a system, which takes minutes on a busy machine.
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(900)]
 
-TIMEOUT_S = 10
-MONITOR = f"""\
-n1 net eth1 239.131.50.10 5010 {TIMEOUT_S}
-n2 net eth1 239.131.50.11 5011 {TIMEOUT_S}
-"""
+CLUSTER_FILES = cluster_files(timeout_s=10)
 SETTINGS = "[hb]\nwait_for_peer = 5\n"
 """The administrator's own: no upgrade may stop to ask about them."""
-NEEDS = "systemd-sysv dbus iproute2 python3-cryptography python3-psutil python3-docker"
+NEEDS = "systemd-sysv dbus iproute2 python3-cryptography python3-psutil python3-lxml"
 INSTALL = "apt-get install -qq --yes --no-install-recommends"
-UPGRADE = f"cd /today && {INSTALL} ./opensvc-hb_*.deb ./opensvc-hb-agent_*.deb"
+UPGRADE = f"cd /next && {INSTALL} ./opensvc-hb_*.deb ./opensvc-hb-agent_*.deb"
 PURGE = "apt-get purge --yes 'opensvc-hb*'"
 APT_LIMIT_S = 200.0
 AGENT_UNIT = """\
@@ -47,28 +43,40 @@ PAGE_PID = "systemctl show --value --property MainPID opensvc-hb-web"
 SYNC = "systemctl start opensvc-hb-sync; journalctl --quiet --output cat --unit opensvc-hb-sync"
 
 
+class ReleasedSite(Site):
+    """The last release and a service; today's packages lie ready in /next."""
+
+    suite = SUITE
+
+    def __init__(self, source: Path) -> None:
+        web = {"etc/opensvc/web.env": SERVICE.format(name="web"), "srv/web": LAUNCHER.format(name="web")}
+        files = {**CLUSTER_FILES, "etc/opensvc/hb/hb.conf": SETTINGS, **web}
+        super().__init__(files=files, configuration="hbmgr keygen")
+        self._source = source
+
+    def build_packages(self, folder: Path) -> None:
+        put_debs(folder, self._source)
+        put_debs(folder.with_name("next"))
+
+
 @pytest.fixture
 def pair(workdir, needs_root, source_of):
-    """A release on both nodes, and a service; today's packages lie ready."""
-    first = CleanSystem(workdir / "n1")
-    first.run(f"apt-get update -qq && {INSTALL} {NEEDS}")
-    for name, tree in (("release", source_of(released.LAST)), ("today", released.TOP)):
-        put_debs(first.root / name, tree)
-    first.run("rm --force /release/*-openha_* && dpkg --install /release/*.deb")
-    etc = first.root / "etc/opensvc"
-    (etc / "hb/nodes").write_text("n1\nn2\n")
-    (etc / "hb/monitor").write_text(MONITOR)
-    (etc / "hb/hb.conf").write_text(SETTINGS)
-    (etc / "web.env").write_text(SERVICE.format(name="web"))
-    (first.root / "srv/web").write_text(LAUNCHER.format(name="web"))
-    (first.root / "srv/web").chmod(0o755)
-    first.run("hbmgr keygen")
-    subprocess.run(["cp", "--archive", first.root, workdir / "n2"], check=True)
-    with SystemdNode(first, "n1") as n1, SystemdNode(CleanSystem(workdir / "n2"), "n2") as n2:
-        n1.connect(n2)
-        for node in (n1, n2):
-            node.run("systemctl restart opensvc-hb")
-        yield n1, n2
+    with ReleasedSite(source_of(released.LAST)) as site:
+        site.boot(workdir)
+        yield site.nodes
+
+
+def run_steps_after_upgrade(node):
+    """The released Ansible playbooks run these, also while the other node has the older release."""
+
+    def has_joined():
+        result = node.shell("hbmgr status --exit-code --format json")
+        peers = result.json()["peers"].values() if result.status == 0 else ()
+        return any(peer["liveness"] == "alive" and peer["same_configuration"] for peer in peers)
+
+    node.run("hbmgr config check; systemctl enable --now opensvc-hb; hbmgr reload")
+    node.wait_for(has_joined, "it has joined the cluster without an alarm")
+    node.run("hbmgr check")
 
 
 def must_live_apart(n1, n2):
@@ -141,18 +149,14 @@ def test_package_upgrade_leaves_service_running_and_package_removal_hands_it_ove
     n1.wait("hbmgr status | grep -q 'versions differ' || echo same", "same")
     assert "STOPPED -> STARTING" not in n2.run("hbmgr events web --all")
     must_live_apart(n1, n2)
-    n1.run("systemctl reload opensvc-hb")  # this system has no /bin/kill
+    n1.run("rm /bin/kill; systemctl reload opensvc-hb")  # a minimal system lacks procps
     assert "opensvc-hb-sync.timer" in n1.run("systemctl list-timers")
     assert n2.run(SYNC) == "", "a passive node has nothing to say"
 
     n2.run("hbmgr switch web --to n2")
-    # If the network namespace of n2 ended with its power, n1 would lose its own end of the cable.
-    with Path(f"/proc/{n2.pid}/ns/net").open("rb"):
-        n2.__exit__()  # a power cut
-        n1.wait("/srv/web status && echo runs", "runs")
-        n1.run("ip link delete eth1")
-    n2.__enter__()
-    n1.connect(n2)
+    n2.kill()
+    n1.wait("/srv/web status && echo runs", "runs")
+    n2.power_on()
     n1.wait(STATES, "STARTED       STOPPED")
 
     must_refuse_removal_without_daemon(n1)
@@ -174,8 +178,7 @@ def test_boot_starts_units_of_both_daemon_and_opensvc_agent_2_1(workdir, needs_r
     system.run(
         "dpkg --force-depends --install /today/opensvc-hb_*.deb && systemctl enable opensvc-hb opensvc-agent"
     )
-    (system.root / "etc/opensvc/hb/nodes").write_text("n1\nn2\n")
-    (system.root / "etc/opensvc/hb/monitor").write_text(MONITOR)
+    system.write(CLUSTER_FILES)
     system.run("hbmgr keygen")
     with SystemdNode(system, "n1") as node:
         assert node.run("systemctl is-active opensvc-hb opensvc-agent").split() == ["active", "active"]
@@ -193,17 +196,16 @@ def test_boot_starts_standby_resources_and_autostart_services_but_upgrade_does_n
     system.run(install)
     standby = "\n[app#2]\nscript = /srv/proxy\nstart = 2\nstop = 2\ncheck = 2\nalways_on = nodes\n"
     alone = "[DEFAULT]\nnodes = n1\nautostart_node = n1\n[app#1]\nunit = late\n"
-    for place, text in {
-        "etc/opensvc/hb/nodes": "n1\nn2\n",
-        "etc/opensvc/hb/monitor": MONITOR,
+    files = {
+        **CLUSTER_FILES,
         "etc/opensvc/web.env": SERVICE.format(name="web") + standby,
         "etc/opensvc/alone.conf": alone,
         "etc/systemd/system/late.service": AGENT_UNIT,
         "srv/web": LAUNCHER.format(name="web"),
         "srv/proxy": LAUNCHER.format(name="proxy"),
-    }.items():
-        (system.root / place).write_text(text)
-    system.run("chmod +x /srv/web /srv/proxy && hbmgr keygen")
+    }
+    system.write(files)
+    system.run("hbmgr keygen")
     with SystemdNode(system, "n1") as node:
         node.wait("/srv/proxy status && systemctl is-active --quiet late && echo both", "both")
         node.wait("systemctl show --property SubState opensvc-hb-boot", "exited")

@@ -70,7 +70,7 @@ def in_network_of(node):
 def site():
     if os.geteuid() != 0:
         (pytest.fail if os.environ.get("CI") else pytest.skip)("the lab needs root")
-    with Site("base", "") as site:
+    with Site() as site:
         folder = Path(tempfile.mkdtemp(prefix="opensvc-hb-lab-", dir="/var/tmp"))
         site.callback(shutil.rmtree, folder)
         site.boot(folder, [])

@@ -14,8 +14,10 @@ from tests import released
 from tests.built_packages import put_debs
 from tests.lab.agents.trees import REAL
 from tests.lab.installed_lab import CleanSystem
+from tests.lab.rack import Server
 from tests.lab.real_agent_system import AGENT_PACKAGES, put_agent
-from tests.lab.server_site import INSTALL, Server, Site
+from tests.lab.server_site import INSTALL, Site
+from tests.lab.watch import Outcome, Parts
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(1200)]
 
@@ -86,9 +88,6 @@ class ReleasedAgentSite(Site):
         """Return the answer of each service."""
         return [self.client.run(f"redis-cli -e -h {address} {command}") for address in ADDRESSES.values()]
 
-    def run_ids(self) -> list[str]:
-        return self.redis("info server | grep run_id")
-
 
 def _is_protected_on(node: Server) -> bool:
     services = (node.daemon_status() or {}).get("services", {}).values()
@@ -115,12 +114,13 @@ def test_upgrade_restarts_no_service_and_the_cluster_survives_a_power_cut(workdi
                 node.run(f"om {name} thaw --local")
             n1.run(f"hbmgr on {name}", LIMIT_S)
         site.redis("rpush words before")
-        run_ids = site.run_ids()
+        for name, address in ADDRESSES.items():
+            site.watch.add(Parts(name, address, commands=(f"redis-server {address}",)))
 
         for node in site.nodes:
-            _upgrade(node)
-            n1.wait_for(lambda: _is_protected_on(n1), "both services are protected")
-            assert site.run_ids() == run_ids
+            with site.watch.expecting(Outcome.UNTOUCHED):
+                _upgrade(node)
+                n1.wait_for(lambda: _is_protected_on(n1), "both services are protected")
 
         site.redis("rpush words after")
         n1.kill()

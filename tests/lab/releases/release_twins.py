@@ -14,9 +14,10 @@ from tests import released
 from tests.built_packages import put_debs
 from tests.lab.installation.readers_lab import ReadersLab
 from tests.lab.lab import LATE_S
+from tests.lab.rack import Server
 from tests.lab.releases.release_corrections import wrong_result_of
 from tests.lab.releases.release_facts import Difference, Facts, changes, exit_code, json_types, json_values
-from tests.lab.server_site import OUR_PACKAGES, Server, Site
+from tests.lab.server_site import OUR_PACKAGES, Site
 from tests.waiting import poll
 
 Reader = Callable[[int, str], Facts]
@@ -72,7 +73,7 @@ class ServerCluster(Site):
     """The same with systemd and the Debian packages. It has its machines after `boot`."""
 
     def __init__(self, workdir: Path, source: Path, upgrade_source: Path) -> None:
-        super().__init__("base", "")
+        super().__init__()
         self.workdir = workdir
         self.source = source
         self.upgrade_source = upgrade_source

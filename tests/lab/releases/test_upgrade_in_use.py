@@ -15,9 +15,11 @@ from opensvc_hb import __version__
 from tests import released
 from tests.built_packages import put_debs
 from tests.lab.installed_lab import CleanSystem
-from tests.lab.server_site import INSTALL, Server, Site
+from tests.lab.rack import Server
+from tests.lab.server_site import INSTALL, Site
 from tests.lab.stacks.stack_files import PROXY, plain_stack
 from tests.lab.stacks.stack_host import ADDRESS, LIMIT_S, PACKAGES, SERVICE, StackHost, wait_until_none
+from tests.lab.watch import Outcome, Parts
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(1500)]
 
@@ -33,6 +35,7 @@ apt-get update -qq; apt-get install -qq --no-install-recommends redis-server {};
 """
 VENV = "/opt/opensvc-hb"
 PIP_INSTALL = f"{VENV}/bin/python -m pip install --quiet --no-index"
+SHOW_DAEMON = "systemctl show --property MainPID,NeedDaemonReload opensvc-hb"
 
 
 class ReleasedSite(Site):
@@ -96,8 +99,12 @@ class PipSite(ReleasedSite):
 
     def upgrade(self) -> None:
         for node in self.nodes:
-            node.run(f"{PIP_INSTALL} --upgrade /today/*.whl && {VENV}/bin/hbmgr install", LIMIT_S)
-            node.run("hbmgr check", LIMIT_S)
+            node.run(f"{PIP_INSTALL} --upgrade /today/*.whl", LIMIT_S)
+            assert "warning" not in node.run(f"{VENV}/bin/hbmgr install", LIMIT_S)
+            daemon = node.run(SHOW_DAEMON)
+            assert "NeedDaemonReload=no" in daemon
+            assert node.run(f"hbmgr install; {SHOW_DAEMON}") == f"nothing to do\n{daemon}"
+            node.run("id opensvc-web; systemctl is-active opensvc-hb-sync.timer; hbmgr check", LIMIT_S)
 
 
 class Host(StackHost):
@@ -112,6 +119,8 @@ class Host(StackHost):
             f"hbmgr add {SERVICE} --all-stacks --ip {ADDRESS} --disk /dev/disk/by-id/scsi-data",
         ):
             self.n1.run(command, LIMIT_S, presses_enter=True)
+        self.find_stacks_in_service()
+        self.watch.add(Parts("redis", REDIS_ADDRESS, units=("redis-server",)))
         self.expect_all_on(self.n1)
         self.expect_protected()
 
@@ -123,13 +132,6 @@ class Host(StackHost):
         self.expect_data_on(node)
         node.wait_state("redis", "STARTED", LIMIT_S)
         assert self.client.run(f"{REDIS} lrange words 0 -1").split() == self.words["blog"]
-
-    def processes(self) -> set[str]:
-        """Return lines that change with each new start of an application on n1."""
-        return {
-            *self.start_times(self.n1),
-            self.n1.run("systemctl show --property InvocationID redis-server"),
-        }
 
     def expect_version(self, version: str) -> None:
         def problem() -> str:
@@ -149,12 +151,11 @@ def test_upgrade_restarts_no_service_and_the_cluster_survives_a_power_cut(
         host.prepare()
         host.expect_version(released.shown_version(released.LAST))
         host.store_in_all("before-upgrade")
-        processes = host.processes()
 
-        site.upgrade()
-        host.expect_version(__version__)
-        host.expect_protected()
-        assert host.processes() == processes
+        with site.watch.expecting(Outcome.UNTOUCHED):
+            site.upgrade()
+            host.expect_version(__version__)
+            host.expect_protected()
 
         host.store_in_all("before-switch")
         for service in (SERVICE, "redis"):

@@ -1,8 +1,5 @@
 """Two systemd nodes with a shared disk, and typical server applications as their services."""
 
-import re
-import subprocess
-import threading
 import time
 from collections.abc import Mapping
 from pathlib import Path
@@ -10,26 +7,21 @@ from pathlib import Path
 from tests.built_packages import put_debs
 from tests.lab.docker_node import LIMITS, write_image
 from tests.lab.installed_lab import CleanSystem
-from tests.lab.shared_disk import SharedDisk
-from tests.lab.systemd_node import SystemdNode
+from tests.lab.rack import Server
+from tests.lab.server_site import Site, cluster_files
+from tests.lab.watch import Parts
+from tests.waiting import poll
 
-SUITE = "trixie"
-"""Debian 12's podman knows no Quadlet."""
-NEEDS = """
-systemd-sysv dbus iproute2 iptables procps python3-cryptography python3-psutil python3-docker
-postgresql nginx podman crun docker.io docker-cli docker-compose resource-agents
-libvirt-daemon-system libvirt-clients qemu-system-x86 libpam-systemd dbus-user-session
+LABEL = "applications"
+PACKAGES = """
+iptables postgresql nginx podman crun docker.io docker-cli docker-compose resource-agents
+libvirt-daemon-system libvirt-clients qemu-system-x86 dbus-user-session
 """
 UPGRADED = "nginx postgresql-17 libvirt-daemon"
 NOT_HERE = "systemd-udevd systemd-udevd-control.socket systemd-udevd-kernel.socket systemd-udev-trigger logd"
 """The kernel's devices are this machine's."""
-TIMEOUT_S = 10
 SETTLED_WITHIN_S = 180.0
 STOPS_IN_S = 30
-MONITOR = "".join(
-    f"n{n} net eth1 239.131.50.{9 + n} {5009 + n} {TIMEOUT_S}\nn{n} dio /srv/disk {16 * n} {TIMEOUT_S}\n"
-    for n in (1, 2)
-)
 SERVICE = "[DEFAULT]\nservice_type = DEV\nnodes = n1 n2\n\n{}\n\n[hb#0]\ntype = OpenHA\n"
 WORK = """#!/bin/sh
 trap 'exit 0' TERM
@@ -125,8 +117,7 @@ STACK = """services:
   web: {image: 'work:1', command: /bin/deaf web, depends_on: [db]}
 """
 FILES = {
-    "etc/opensvc/hb/nodes": "n1\nn2\n",
-    "etc/opensvc/hb/monitor": MONITOR,
+    **cluster_files(timeout_s=10, has_disk=True),
     "etc/systemd/system/slow.service": "[Service]\nExecStart=/srv/slow\n",
     "etc/containers/systemd/quadlet.container": QUADLET,
     "etc/containers/containers.conf.d/lab.conf": f"[containers]\n{LIMITS}\npids_limit = 0\n",
@@ -143,10 +134,8 @@ FILES = {
     "srv/stack.yaml": STACK,
     **{f"etc/systemd/system/{name}": f"{text}\n" for name, text in UNITS.items()},
 }
-INSTALL = f"""
-dpkg --install /today/opensvc-hb_*.deb /today/opensvc-hb-agent_*.deb
-hbmgr keygen; chmod +x /srv/slow /srv/work /srv/launch /srv/guest /srv/own
-useradd --create-home app
+CONFIGURE = f"""
+hbmgr keygen; useradd --create-home app
 systemctl enable client; systemctl mask {NOT_HERE}; systemctl disable opensvc-hb
 install -d -o postgres /srv/pg; su postgres -c '/usr/lib/postgresql/17/bin/initdb /srv/pg'
 apt-get update -qq; cd /today; apt-get download {UPGRADED}; rm opensvc*
@@ -159,145 +148,62 @@ systemctl enable --now opensvc-hb
 """
 GUARDIAN_LOG = "/var/log/opensvc/guardian.log"
 Applications = Mapping[str, tuple[str, ...]]
+"""For each service its sections, and how the command lines of its processes begin."""
 
 
-def write_files(root: Path, files: Mapping[str, str]) -> None:
-    for place, text in files.items():
-        (root / place).parent.mkdir(parents=True, exist_ok=True)
-        (root / place).write_text(text)
+class ApplicationSite(Site):
+    """After `boot`, the daemons are off."""
 
-
-class Watch(threading.Thread):
-    """Looks again and again which node has a process of which service.
-
-    Args:
-        where: for each service the nodes that have all of its processes, and those that have one.
-        twice: when a service was on both nodes, for the first time and the last.
-    """
-
-    def __init__(self, nodes: list[SystemdNode], applications: Applications) -> None:
-        super().__init__(daemon=True)
-        self.where: dict[str, tuple[set[str], set[str]]] = {}
-        self._begins = {name: begins for name, (_, *begins) in applications.items()}
-        self.twice: dict[str, tuple[str, str]] = {}
-        self._nodes = {node.group: node.name for node in nodes}
-        self._group = re.compile("|".join(self._nodes))
-        self._is_over = threading.Event()
-
-    def run(self) -> None:
-        """Look until `close`."""
-        while not self._is_over.wait(0.2):
-            found = {name: [set() for _ in begins] for name, begins in self._begins.items()}
-            for folder in Path("/proc").glob("[0-9]*"):
-                try:
-                    group = self._group.search((folder / "cgroup").read_text())
-                    command = (folder / "cmdline").read_text(errors="replace") if group else ""
-                except OSError:
-                    continue  # it has ended
-                for name, begins in self._begins.items() if command else ():
-                    for number, begin in enumerate(begins):
-                        if re.match(begin, command.replace("\0", " ").strip()):
-                            found[name][number].add(self._nodes[group.group()])
-            self.where = {
-                name: (set.intersection(*nodes), set.union(*nodes)) for name, nodes in found.items()
-            }
-            now = time.strftime("%T")
-            for name, (_, any_of_it) in self.where.items():
-                if len(any_of_it) > 1:
-                    self.twice.setdefault(name, (now, now))
-                    self.twice[name] = self.twice[name][0], now
-
-    def close(self) -> None:
-        """End it."""
-        self._is_over.set()
-        self.join()
-
-
-class Site:
-    """Both nodes with a shared disk, and what there is to do to them."""
-
-    def __init__(self, workdir: Path, applications: Applications, files: Mapping[str, str] = FILES) -> None:
-        self.applications = applications
-        first = CleanSystem(workdir / "n1", SUITE, NEEDS)
-        put_debs(first.root / "today")
-        write_image(first.root / "srv/image.tar", {"work": WORK, "deaf": DEAF})
+    def __init__(self, applications: Applications, files: Mapping[str, str] = FILES, more: str = "") -> None:
         services = {
-            f"etc/opensvc/{name}.env": SERVICE.format(definition[0])
-            for name, definition in applications.items()
+            f"etc/opensvc/{name}.env": SERVICE.format(text) for name, (text, *_) in applications.items()
         }
-        write_files(first.root, {**files, **services})
-        first.run(INSTALL)
-        subprocess.run(["cp", "--archive", first.root, workdir / "n2"], check=True)
-        self.disk = SharedDisk(workdir / "disk.img", workdir / "disk")
-        self.nodes = []
-        for name in ("n1", "n2"):
-            device = Path(self.disk.device_of(name))
-            (workdir / name / "srv/disk").symlink_to(device)
-            self.nodes.append(SystemdNode(CleanSystem(workdir / name), name, (device.name,)))
-        self.watch = Watch(self.nodes, applications)
-        self.table = [f"{'seconds until all run':24} {' '.join(f'{name:>10}' for name in applications)}"]
+        super().__init__(LABEL, PACKAGES, files={**files, **services}, configuration=CONFIGURE + more)
+        self._services = [Parts(name, commands=tuple(begins)) for name, (_, *begins) in applications.items()]
+        self._names = " ".join(applications)
 
-    def boot(self, *nodes: SystemdNode) -> None:
-        """Turn nodes on."""
-        for node in nodes:
-            node.__enter__()
-        self.nodes[0].connect(self.nodes[1])
+    def install(self, system: CleanSystem) -> None:
+        write_image(system.root / "srv/image.tar", {"work": WORK, "deaf": DEAF})
+        super().install(system)
 
     def start_all(self) -> None:
         """Have everything run on the first node, for the first time."""
-        for node in self.nodes:
-            node.run(KNOWN, 200.0)
-        for name in self.applications:
-            self.nodes[0].run(f"hbmgr on {name}", 200.0)
-        self.watch.start()
-        self.all_run_on(self.nodes[0], "start")
+        self.run_on_both(KNOWN)
+        self.n1.run(f"for name in {self._names}; do hbmgr on $name; done", 900.0)
+        self.watch.pause_s = 0.1
+        self.watch.add(*self._services)
+        self.all_run_on(self.n1, "start")
 
-    def install(self, source: Path) -> None:
+    def install_tree(self, source: Path) -> None:
         """Build the packages of a source tree, and install them on both nodes."""
-        for node in self.nodes[::-1]:
-            packages = node.system.root / "packages"
-            put_debs(packages, source)
+        for node in (self.n2, self.n1):
+            put_debs(node.system.root / "packages", source)
             node.run("dpkg --install /packages/*.deb", 300.0)
 
-    def switch_all(self, node: SystemdNode) -> None:
+    def switch_all(self, node: Server) -> None:
         """Switch everything at once."""
-        node.run(f"for name in {' '.join(self.applications)}; do hbmgr switch $name & done; wait", 200.0)
+        node.run(f"for name in {self._names}; do hbmgr switch $name & done; wait", 200.0)
 
-    def cut(self, node: SystemdNode) -> None:
-        """Cut all paths of a node."""
-        node.run("ip link set eth1 down")
-        self.disk.fail(node.name)
+    def end_isolation(self, node: Server) -> None:
+        node.set_isolated(False)
+        node.wait("hbmgr status --all", f"n{3 - node.number}  alive")
 
-    def mend(self, node: SystemdNode) -> None:
-        """Give a node its paths back."""
-        self.disk.mend(node.name)
-        node.run("ip link set eth1 up")
-        (other,) = (each for each in self.nodes if each is not node)
-        node.wait("hbmgr status --all", f"{other.name}  alive")
+    def all_run_on(self, node: Server, step: str) -> None:
+        """Wait until each service runs only on one node, by its processes and by its state."""
 
-    def all_run_on(self, node: SystemdNode, step: str) -> None:
-        """Wait until each service runs on a node alone, by its processes and by its state."""
-        began, took = time.monotonic(), dict.fromkeys(self.applications, "never")
-        while "never" in took.values() and time.monotonic() < began + SETTLED_WITHIN_S:
-            time.sleep(0.2)
-            for name, nodes in self.watch.where.items():
-                now = f"{time.monotonic() - began:.0f}" if took[name] == "never" else took[name]
-                took[name] = now if nodes == ({node.name}, {node.name}) else "never"
-        self.table.append(f"{step:24} {' '.join(f'{each:>10}' for each in took.values())}")
-        print("\n".join(self.table))
-        assert "never" not in took.values(), "\n".join(
-            one.status("hbmgr status; tail -n 12 /var/log/opensvc/*.log") for one in self.nodes
+        def misplaced() -> list[str]:
+            now = self.watch.look()
+            return [
+                parts.name
+                for parts in self._services
+                if now.nodes_with(parts.name) != {node.name} or parts.names - now.held[node.name].keys()
+            ]
+
+        print(f"==== {time.strftime('%T')} {step}")
+        report = f"hbmgr status; hbmgr events | tail -n 60; tail -n 12 {GUARDIAN_LOG}"
+        has_settled = poll(lambda: not misplaced(), SETTLED_WITHIN_S)
+        assert (has_settled, self.watch.take_overlaps()) == (True, []), "\n".join(
+            [f"misplaced: {misplaced()}", *(each.status(report) for each in self.nodes if each.is_on)]
         )
-        for each in (each for each in self.nodes if self.watch.twice and each.pid):
-            print(each.name, each.status(f"hbmgr events {' '.join(self.watch.twice)}; cat {GUARDIAN_LOG}"))
-        assert self.watch.twice == {}
-        for name in self.applications:
-            node.wait(f"hbmgr status | grep '^{name} '", "STARTED")
-
-    def close(self) -> None:
-        """Turn everything off."""
-        if self.watch.is_alive():
-            self.watch.close()
-        for node in self.nodes:
-            node.__exit__()
-        self.disk.detach()
+        for parts in self._services:
+            node.wait(f"hbmgr status | grep '^{parts.name} '", "STARTED")

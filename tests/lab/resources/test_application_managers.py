@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.lab.resources.application_site import FILES, Site
+from tests.lab.resources.application_site import FILES, ApplicationSite
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 
@@ -59,14 +59,10 @@ STATE_OF = "docker inspect -f '{{.State.Status}} {{.State.StartedAt}} {{.HostCon
 @pytest.fixture
 def site(workdir, needs_root):
     """Both nodes, each with a compose project of its own."""
-    made = Site(workdir, SERVICES, SITE_FILES)
-    try:
-        made.boot(*made.nodes)
-        for node in made.nodes:
-            node.run("docker import /srv/image.tar work:1; cd /opt/stacks; docker compose up -d")
-        yield made
-    finally:
-        made.close()
+    with ApplicationSite(SERVICES, SITE_FILES) as site:
+        site.boot(workdir)
+        site.run_on_both("docker import /srv/image.tar work:1; cd /opt/stacks; docker compose up -d")
+        yield site
 
 
 @pytest.mark.timeout(1500)
@@ -96,5 +92,4 @@ def test_services_start_and_stop_as_under_their_own_managers_and_spare_the_bysta
     n1.wait("pgrep -f '^/bin/sh /srv/work db' || echo ended", "ended")
     n1.run("hbmgr retry db")
 
-    assert site.watch.twice == {}
     assert [node.run(f"{STATE_OF} stacks-proxy-1") for node in site.nodes] == proxies

@@ -14,16 +14,17 @@ from tests.lab.resources.application_site import (
     DEAF,
     FILES,
     GUARDIAN_LOG,
-    NEEDS,
+    LABEL,
     NOT_HERE,
+    PACKAGES,
     QUADLET,
-    SUITE,
     UNITS,
     WORK,
-    Site,
-    write_files,
+    ApplicationSite,
 )
+from tests.lab.server_site import BASE_PACKAGES, MASK_UNITS, OUR_PACKAGES
 from tests.lab.systemd_node import SystemdNode
+from tests.lab.watch import Outcome
 
 # Each test first installs a system, which takes minutes on a busy machine.
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(900)]
@@ -39,7 +40,6 @@ APPLICATIONS = {
     "docker": ("[container#1]\ntype = docker\nrun_image = work:1", r"/bin/sh /bin/work docked"),
     "mail": ("[container#1]\ntype = kvm\ntimeout = 20", r"\S+qemu-system\S+ -name guest=mail"),
 }
-"""For each service its section, and how the command lines of its processes begin."""
 DELEGATED = {
     **{name: (f"[app#1]\nunit = {name}", f"/bin/sh /bin/deaf {name}") for name in ("dockrun", "byunit")},
     "byvalue": ("[app#1]\nunit = byvalue\ncontainers = value", "/bin/sh /bin/deaf byvalue"),
@@ -70,7 +70,7 @@ DELEGATED = {
         r"\S+qemu-system\S+ -name guest=mail",
     ),
 }
-"""The same of what docker, podman and systemd begin on behalf of a unit or a script.
+"""What docker, podman and systemd begin on behalf of a unit or a script.
 
 Where systemd does not report that, the file has the line that `hbmgr check` asks for.
 """
@@ -81,26 +81,19 @@ DAEMON = "$(systemctl show --property MainPID --value opensvc-hb)"
 
 @pytest.fixture
 def site(workdir, needs_root, request):
-    """Both nodes, off."""
-    made = Site(workdir, request.param)
-    try:
-        yield made
-    finally:
-        made.close()
+    with ApplicationSite(request.param) as site:
+        site.boot(workdir)
+        yield site
 
 
 @pytest.mark.timeout(3000)
 @pytest.mark.parametrize("site", [DELEGATED], indirect=True, ids=["delegated"])
-@pytest.mark.parametrize("started_by", ["today", released.LAST])
-def test_process_spawned_by_external_process_manager_moves_with_its_service(site, started_by, tmp_path):
+def test_process_spawned_by_external_process_manager_moves_with_its_service(site, source_of):
     n1, n2 = site.nodes
-    site.boot(n1, n2)
-    if started_by != "today":
-        site.install(released.unpack(tmp_path / "release", started_by))
+    site.install_tree(source_of(released.LAST))
     site.start_all()
-    if started_by != "today":
-        site.install(released.TOP)
-        site.all_run_on(n1, "upgrade")
+    site.install_tree(released.TOP)
+    site.all_run_on(n1, "upgrade")
     site.switch_all(n1)
     site.all_run_on(n2, "switch")
     # They were started at the same time: none may have taken the container of another one for its own.
@@ -113,18 +106,18 @@ def test_process_spawned_by_external_process_manager_moves_with_its_service(site
         site.all_run_on(n2, f"{name} is back")  # a unit is active before its container runs
     expect_reset()  # the guardian cannot see untracked work
     n2.run("systemd-run --unit reset sh /srv/reset")
-    site.cut(n2)
+    n2.set_isolated(True)
     site.all_run_on(n1, "all paths of n2 cut")
     print(n2.status(f"grep reset {GUARDIAN_LOG}; systemctl stop reset"))
     n2.status("systemctl reset-failed run")  # as a reset would: systemd-run refuses the name of a failed unit
-    site.mend(n2)
+    site.end_isolation(n2)
     # Without a real reset, a service whose stop was late needs an operator.
     n2.run("hbmgr retry nameless,script,own", 200.0)
     n1.run(f"kill -9 {DAEMON}")
     site.all_run_on(n1, "daemon killed")
     site.switch_all(n1)
     site.all_run_on(n2, "switch behind that")
-    n2.__exit__()
+    n2.kill()
     site.all_run_on(n1, "power cut of n2")
 
 
@@ -132,43 +125,43 @@ def test_process_spawned_by_external_process_manager_moves_with_its_service(site
 @pytest.mark.parametrize("site", [APPLICATIONS], indirect=True, ids=["applications"])
 def test_each_application_runs_on_only_one_node_through_switches_crashes_and_reboots(site):
     n1, n2 = site.nodes
-    site.boot(n1, n2)
     site.start_all()
     site.switch_all(n1)
     site.all_run_on(n2, "switch")
 
-    site.cut(n2)
+    n2.set_isolated(True)
     site.all_run_on(n1, "all paths of n2 cut")
-    site.mend(n2)
+    site.end_isolation(n2)
 
     for node in (n2, n1):
         node.run("dpkg --install /today/*.deb", 300.0)
         site.all_run_on(n1, f"upgrade on {node.name}")
 
-    n1.run(f"kill -9 {DAEMON}")
-    site.all_run_on(n1, "daemon killed")
+    with site.watch.expecting(Outcome.UNTOUCHED):
+        n1.run(f"kill -9 {DAEMON}")
+        site.all_run_on(n1, "daemon killed")
     all_of_it = f"{DAEMON} $(pgrep -f '^/usr/bin/python3 -m opensvc_hb.runner')"
     n1.run(f"hbmgr switch slow & sleep 3; kill -9 {all_of_it}; wait")
     n1.wait("hbmgr status --all", "n2  alive")
     site.switch_all(n1)
     site.all_run_on(n2, "killed as it switches")
 
-    n2.__exit__()
+    n2.kill()
     site.all_run_on(n1, "power cut of n2")
-    site.boot(n2)
+    n2.power_on()
     site.all_run_on(n1, "boot of n2")
 
-    n1.status("systemctl poweroff")
+    n1.shut_down()
     site.all_run_on(n2, "halt of n1")
 
 
 @pytest.fixture
 def system(workdir, needs_root):
     """The files of a single node with today's packages."""
-    system = CleanSystem(workdir / "n1", SUITE, NEEDS)
+    system = CleanSystem(workdir / "n1", "trixie", BASE_PACKAGES + PACKAGES, LABEL)
     put_debs(system.root / "today")
     write_image(system.root / "srv/image.tar", {"work": WORK, "deaf": DEAF})
-    system.run(f"dpkg --install /today/opensvc-hb_*.deb /today/opensvc-hb-agent_*; systemctl mask {NOT_HERE}")
+    system.run(f"dpkg --install {OUR_PACKAGES}; systemctl mask {NOT_HERE}{MASK_UNITS}")
     return system
 
 
@@ -182,7 +175,7 @@ def test_quadlet_unit_starts_at_the_first_try_after_a_kill_during_its_stop(syste
         "etc/systemd/system/quadlet.service.d/no-cleanup.conf": "[Service]\nExecStopPost=\n",
         "etc/opensvc/quadlet.conf": "[DEFAULT]\nnodes = n1\n[app#1]\nunit = quadlet\n",
     }
-    write_files(system.root, files)
+    system.write(files)
     with SystemdNode(system, "n1") as node:
         node.run("podman import /srv/image.tar work:1; systemctl start other")
         other = node.run("podman ps --quiet")
@@ -218,10 +211,11 @@ def test_killed_service_is_down_although_its_timer_socket_path_and_oneshot_had_n
         "idle.path": "[Path]\nPathExists=/srv/absent\n",
         "once.service": "[Service]\nType=oneshot\nRemainAfterExit=yes\nExecStop=/bin/mkdir /srv/stopped\n",
     }
-    write_files(system.root / "etc/systemd/system", {**units, "idle.service": UNITS["aid.service"]})
+    unit_files = {**units, "idle.service": UNITS["aid.service"]}
+    system.write({f"etc/systemd/system/{name}": text for name, text in unit_files.items()})
     sections = "".join(f"[app#{number}]\nunit = {unit}\n" for number, unit in enumerate(units))
     service = f"[DEFAULT]\nnodes = n1\n{sections}"
-    write_files(system.root, {"etc/opensvc/idle.conf": service, "srv/verify.py": VERIFY_AFTER_KILL})
+    system.write({"etc/opensvc/idle.conf": service, "srv/verify.py": VERIFY_AFTER_KILL})
     names = " ".join(units)
     with SystemdNode(system, "n1") as node:
         node.run("svcmgr -s idle start")

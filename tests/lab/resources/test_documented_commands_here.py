@@ -22,7 +22,7 @@ NEEDS_MORE = {
     r"hbmgr (move-data|mount|unmount|off redis)\b": "a data disk: test_stock_applications.py",
     r"svcmgr -s pg ": "PostgreSQL: test_further_recipes.py",
     r"hbmgr (protect|notify set)\b|.* --data-from ": "a SCSI disk, a chat server, copies: their unit tests",
-    r"hbmgr (un)?install$": "an installation with pip: test_pip_upgrade_under_systemd.py",
+    r"hbmgr (un)?install$": "an installation with pip: test_upgrade_in_use.py",
     r"hbmgr (import|migrate|compat)\b": "OpenHA: test_openha_migration.py",
     r"svcmgr -s \w+ docker\b|.* registry,workers\b": "docker engines: test_openha_docker_page.py",
     r".* --rid container#": "compose stacks: tests/lab/stacks",

@@ -5,19 +5,15 @@ of the endings, and which programs ignore SIGTERM.
 `LAB_SEED=7 .venv/bin/pytest FILE` plays another plan.
 """
 
-import contextlib
 import os
 import random
-import subprocess
-import threading
-from pathlib import Path
 
 import pytest
 
-from opensvc_hb.linux.kernel_files import text_of
 from tests.lab.lease.resets import expect_reset
-from tests.lab.resources.application_site import FILES, GUARDIAN_LOG, Site
-from tests.lab.shared_disk import SharedDisk
+from tests.lab.rack import disk_path
+from tests.lab.resources.application_site import FILES, ApplicationSite
+from tests.lab.watch import Parts
 from tests.waiting import wait_for
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
@@ -64,7 +60,7 @@ RESOURCES = """[ip#1]
 ipname = {address}
 ipdev = front
 [fs#1]
-dev = /srv/{name}.dev
+dev = /dev/disk/by-id/scsi-{name}
 mnt = /data/{name}
 type = ext4
 [app#1]
@@ -88,13 +84,11 @@ MORE_FILES = {
     "srv/stop": STOP,
 }
 INSTALL = """
-apt-get install -qq --yes --no-install-recommends at sudo tmux supervisor e2fsprogs
-chmod +x /usr/bin/start-* /srv/script /srv/stop
+apt-get install -qq --yes --no-install-recommends at sudo tmux supervisor
 systemctl disable client nginx postgresql libvirtd libvirt-guests
 """
 FIRST_BOOT = "docker import /srv/image.tar work:1; podman import /srv/image.tar work:1"
 EACH_BOOT = """
-mount --make-rshared /
 ip link add front type veth peer name clients; ip link set clients up
 ip address add 10.9.1.1/24 dev front; ip link set front up
 systemd-run --property Type=forking tmux new -d /srv/work bystander
@@ -105,68 +99,24 @@ systemctl start opensvc-hb
 BYSTANDERS = "pgrep -cf '^/bin/sh /(srv|bin)/work bystander'"
 
 
-class Judge(threading.Thread):
-    """Reads from outside which nodes have each file system open, and each address.
+def wait_for_places(site, names, nodes, is_over=bool):
+    """Return when exactly these nodes have the file systems and the addresses of the services."""
+    parts = [f"{name}:{kind}" for name in names for kind in ("address", "mount")]
 
-    These nodes cannot reset themselves. If a guardian asks for a reset, the judge cuts the node's power.
-    """
+    def has_arrived():
+        held = site.watch.look().held
+        return all({node for node in held if part in held[node]} == nodes for part in parts)
 
-    def __init__(self, nodes, disks):
-        super().__init__(daemon=True)
-        self.twice = set()
-        self.places = {}
-        self.reset_nodes = []
-        self._disks = disks
-        self._pids = {node: node.pid for node in nodes}
-        self._is_over = threading.Event()
-
-    def run(self):
-        while not self._is_over.wait(0.05):
-            for node in list(self._pids):
-                if "this node is a container" in text_of(f"{node.system.root}{GUARDIAN_LOG}"):
-                    node.__exit__()
-                    del self._pids[node]
-                    self.reset_nodes.append(node)
-            self.places = self._read_places()
-            doubles = {thing for thing, nodes in self.places.items() if len(nodes) > 1}
-            if doubles:  # the nodes are read one after the other, so a move in between looks like this
-                self.twice |= {thing for thing in doubles if len(self._read_places()[thing]) > 1}
-
-    def _read_places(self):
-        routes = {node.name: text_of(f"/proc/{pid}/net/fib_trie") for node, pid in self._pids.items()}
-        places = {}
-        for name, disk in self._disks.items():
-            folders = {node: Path("/sys/fs/ext4", Path(disk.device_of(node)).name) for node in routes}
-            places[name, "file system"] = [node for node in routes if folders[node].exists()]
-            places[name, "address"] = [node for node in routes if f"-- {ADDRESSES[name]}\n" in routes[node]]
-        return places
-
-    def wait(self, names, nodes):
-        """Return when exactly these nodes have the file systems and the addresses of the services."""
-
-        def has_arrived():
-            found = [where for (name, _), where in self.places.items() if name in names]
-            return self.twice or found == [nodes] * 2 * len(names)
-
-        wait_for(has_arrived, f"{names} on {nodes}", LIMIT_S)
-        assert self.twice == set()
-
-    def close(self):
-        self._is_over.set()
-        self.join()
+    wait_for(lambda: is_over() or has_arrived(), f"{names} on {nodes}", LIMIT_S)
+    assert site.watch.take_overlaps() == []
 
 
-def make_disk(workdir, name, is_deaf):
-    """Return a shared ext4 with the service's program."""
-    folder = workdir / f"{name}.files"
-    folder.mkdir()
-    (folder / "hold").write_text(PROGRAM.format(on_term="" if is_deaf else "exit 0"))
-    (folder / "hold").chmod(0o755)
-    (folder / "rows").touch()
-    (folder / "rows").chmod(0o666)
-    disk = SharedDisk(workdir / f"{name}.img", workdir / f"{name}.dev", size=16 << 20)
-    subprocess.run(["mkfs.ext4", "-q", "-d", folder, disk.image], check=True)
-    return disk
+def fill_disk(node, name, is_deaf):
+    """Make a shared ext4 with the service's program."""
+    folder = f"root/{name}.files"
+    node.system.write({f"{folder}/hold": PROGRAM.format(on_term="" if is_deaf else "exit 0")})
+    node.system.write({f"{folder}/rows": ""}, 0o666)
+    node.run(f"mkfs.ext4 -q -d /{folder} {disk_path(name)} 16M")
 
 
 def for_each(node, command, names):
@@ -174,7 +124,7 @@ def for_each(node, command, names):
     node.run(f"for name in {' '.join(names)}; do hbmgr {command} $name & done; wait", LIMIT_S)
 
 
-def switch(site, judge, names):
+def switch(site, names):
     """Each hand-off is observed, and nothing else is."""
 
     def observed_names():
@@ -184,33 +134,32 @@ def switch(site, judge, names):
     wait_for(lambda: observed_names() >= HAND_OFFS.keys(), "a finding for each hand-off", LIMIT_S)
     assert observed_names() == HAND_OFFS.keys()
     for_each(site.nodes[0], "switch", names)
-    judge.wait(names, ["n2"])
+    wait_for_places(site, names, {"n2"})
 
 
-def failed_stop(site, _judge, names):
+def failed_stop(site, names):
     """The service may move or stay."""
     site.nodes[0].run("touch /run/stops-fail")
     for_each(site.nodes[0], "switch", names)
     site.nodes[0].run("rm /run/stops-fail")
 
 
-def isolation(site, judge, names):
+def isolation(site, names):
+    """These nodes cannot reset themselves. If the guardian asks for a reset, the test ends its node."""
     n1, n2 = site.nodes
-    site.cut(n1)
-    judge.wait(names, ["n2"])
-    if judge.reset_nodes:
-        log = Path(f"{n1.system.root}{GUARDIAN_LOG}")
-        print(log.read_text())
-        log.unlink()
-        site.disk.mend(n1.name)
-        wait_for(lambda: not n2.status("ip link show eth1"), "the end of n1's network", LIMIT_S)
-        site.boot(n1)
+    earlier_resets = n1.resets()
+    n1.set_isolated(True)
+    wait_for_places(site, names, {"n2"}, is_over=lambda: n1.resets() != earlier_resets)
+    if n1.resets() != earlier_resets:
+        n1.__exit__()
+        wait_for_places(site, names, {"n2"})
+        n1.power_on()
         n1.run(EACH_BOOT)
-    site.mend(n1)
+    site.end_isolation(n1)
     n2.wait("hbmgr status --all", "n1  alive")
 
 
-def daemon_restart(site, judge, names):
+def daemon_restart(site, names):
     """The new daemon stops what the old one has started."""
     n1 = site.nodes[0]
     n1.run("systemctl restart opensvc-hb")
@@ -218,24 +167,26 @@ def daemon_restart(site, judge, names):
     for name in names:
         n1.wait(f"hbmgr status | grep '^{name} '", "STARTED")
     for_each(n1, "switch", names)
-    judge.wait(names, ["n2"])
+    wait_for_places(site, names, {"n2"})
 
 
-def play(site, judge, names, ending):
+def play(site, names, ending):
     """Start services on n1, end them there, and turn them off."""
     n1, n2 = site.nodes
     print(f"seed {SEED}: {ending.__name__} of {names}")
     for_each(n1, "on", names)
-    judge.wait(names, ["n1"])
+    wait_for_places(site, names, {"n1"})
     if "socket" in names:
         n1.run("bash -c ': </dev/tcp/127.0.0.1/7778'")
     for name in names:
         n1.wait(f"pgrep -af '^/bin/sh /data/{name}/hold'", "hold")
-    ending(site, judge, names)
+    earlier_resets = n1.resets() + n2.resets()
+    ending(site, names)
+    assert ending is isolation or n1.resets() + n2.resets() == earlier_resets
     for node in (n1, n2):
         for_each(node, "off", names)
         node.wait(BYSTANDERS, "2")
-    judge.wait(names, [])
+    wait_for_places(site, names, set())
 
 
 @pytest.mark.timeout(1500)
@@ -251,23 +202,13 @@ def test_no_way_to_start_and_to_end_puts_a_file_system_or_an_address_on_two_node
     services = {
         name: (RESOURCES.format(name=name, address=ADDRESSES[name]) + SECTIONS[name],) for name in names
     }
-    with contextlib.ExitStack() as stack:
-        site = Site(workdir, services, {**FILES, **MORE_FILES})
-        disks = {name: make_disk(workdir, name, name in deaf_names) for name in names}
-        for name, disk in disks.items():
-            stack.callback(disk.detach)
-            for node in site.nodes:
-                device = Path(disk.device_of(node.name))
-                (node.system.root / f"srv/{name}.dev").symlink_to(device)
-                node.devices = (*node.devices, device.name)
-        for node in site.nodes:
-            node.system.run(INSTALL)
-        stack.callback(site.close)
-        site.boot(*site.nodes)
-        for node in site.nodes:
-            node.run(FIRST_BOOT + EACH_BOOT)
-        site.nodes[0].wait("hbmgr status --all", "n2  alive")
+    with ApplicationSite(services, {**FILES, **MORE_FILES}, INSTALL) as site:
+        site.boot(workdir, names)
+        site.watch.pause_s = 0.025
+        for name in names:
+            fill_disk(site.n1, name, name in deaf_names)
+            site.watch.add(Parts(name, ADDRESSES[name], disk_path(name), counts_hidden_mounts=True))
+        site.run_on_both(FIRST_BOOT + EACH_BOOT)
+        site.n1.wait("hbmgr status --all", "n2  alive")
         for ending, group in rounds:
-            with contextlib.closing(Judge(site.nodes, disks)) as judge:
-                judge.start()
-                play(site, judge, group, ending)
+            play(site, group, ending)

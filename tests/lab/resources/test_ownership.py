@@ -4,7 +4,7 @@ import shutil
 
 import pytest
 
-from tests.lab.resources.application_site import FILES, GUARDIAN_LOG, Site
+from tests.lab.resources.application_site import FILES, GUARDIAN_LOG, ApplicationSite
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 
@@ -57,17 +57,14 @@ POLICY = "docker inspect -f '{{.State.Status}} {{.HostConfig.RestartPolicy.Name}
 @pytest.fixture
 def site(workdir, needs_root):
     """Both nodes, off."""
-    made = Site(workdir, SERVICES, {**FILES, **MORE})
-    try:
-        yield made
-    finally:
-        made.close()
+    with ApplicationSite(SERVICES, {**FILES, **MORE}) as site:
+        site.boot(workdir)
+        yield site
 
 
 @pytest.mark.timeout(3000)
 def test_systemd_units_and_containers_not_in_service_file_are_untouched_by_failover(site):
     n1, n2 = site.nodes
-    site.boot(n1, n2)
     # Each import makes an image with an ID of its own, and `hbmgr check` would warn of that difference.
     n1.run("docker import /srv/image.tar work:1 && docker save --output /srv/work.tar work:1")
     shutil.copy(n1.system.root / "srv/work.tar", n2.system.root / "srv")
@@ -83,7 +80,7 @@ def test_systemd_units_and_containers_not_in_service_file_are_untouched_by_failo
     n1.wait("hbmgr status --all", "runs on this node, and")
     n1.run("docker stop wiki-app-1")
     n1.wait("hbmgr status", "all is well")
-    site.watch.twice.clear()
+    assert all(overlap.startswith("wiki:") for overlap in site.watch.take_overlaps())
 
     wiki = n2.run("docker ps -q --filter name=wiki")
     n2.run(
@@ -99,7 +96,7 @@ def test_systemd_units_and_containers_not_in_service_file_are_untouched_by_failo
     n2.wait(POLICY, "running no")
     n2.run("systemctl add-wants app.service late; systemctl start late")
     n2.wait("systemctl show -p DropInPaths late", "zz-opensvc-hb.conf")
-    site.cut(n2)
+    n2.set_isolated(True)
     site.all_run_on(n1, "all paths of n2 cut")
     assert "reset" not in n2.run(f"cat {GUARDIAN_LOG}").replace("reset: ", "")
     assert n2.status("pgrep -f '^/bin/sh /srv/work late'") == ""

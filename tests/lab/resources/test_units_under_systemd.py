@@ -2,19 +2,16 @@
 
 import os
 import signal
-import subprocess
 
 import pytest
 
-from tests.built_packages import put_debs
-from tests.lab.installed_lab import SUITES, CleanSystem
-from tests.lab.systemd_node import SystemdNode
+from tests.lab.installed_lab import SUITES
+from tests.lab.server_site import Site, cluster_files
+from tests.lab.watch import Outcome, Parts
 
 # Each test first installs a system, which takes minutes on a busy machine.
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(900)]
 
-NEEDS = "systemd-sysv dbus iproute2 python3-cryptography python3-psutil python3-docker"
-MONITOR = "n1 net eth1 239.131.50.10 5010 10\nn2 net eth1 239.131.50.11 5011 10\n"
 SERVICE = """\
 [DEFAULT]
 service_type = DEV
@@ -41,9 +38,9 @@ WantedBy=multi-user.target
 PROGRAM = """\
 #!/bin/bash
 trap 'end=$((SECONDS+4))' TERM
-until [ "$end" ] && [ $SECONDS -ge $end ]; do date +%s.%N >>/srv/alive; sleep 0.05; done
+until [ "$end" ] && [ $SECONDS -ge $end ]; do sleep 0.05; done
 """
-"""Says each moment that it runs, and takes four seconds to end."""
+"""Takes four seconds to end."""
 CACHE = """\
 [Service]
 ExecStart=/bin/sleep infinity
@@ -60,50 +57,30 @@ stop) sleep 2; systemctl is-active cache >>/srv/cache_at_stop ;;
 esac
 """
 """Its stop needs what it has no word of."""
+FILES = {
+    **cluster_files(timeout_s=10),
+    "etc/opensvc/web.env": SERVICE.format("unit = shop"),
+    "etc/opensvc/job.env": SERVICE.format("script = /srv/job\nstart = 1\nstop = 1"),
+    "etc/systemd/system/cache.service": CACHE,
+    "srv/job": LAUNCHER,
+    "etc/systemd/system/shop.service": UNIT,
+    "srv/shop": PROGRAM,
+}
 
 
 @pytest.fixture
-def pair(workdir, needs_root, suite):
-    """Both nodes, with the unit enabled, as a package does it."""
-    first = CleanSystem(workdir / "n1", suite)
-    first.run(f"apt-get update -qq && apt-get install -qq --yes --no-install-recommends {NEEDS}")
-    put_debs(first.root / "today")
-    first.run("dpkg --install /today/opensvc-hb_*.deb /today/opensvc-hb-agent_*.deb")
-    for place, text in {
-        "etc/opensvc/hb/nodes": "n1\nn2\n",
-        "etc/opensvc/hb/monitor": MONITOR,
-        "etc/opensvc/web.env": SERVICE.format("unit = shop"),
-        "etc/opensvc/job.env": SERVICE.format("script = /srv/job\nstart = 1\nstop = 1"),
-        "etc/systemd/system/cache.service": CACHE,
-        "srv/job": LAUNCHER,
-        "etc/systemd/system/shop.service": UNIT,
-        "srv/shop": PROGRAM,
-    }.items():
-        (first.root / place).write_text(text)
-    first.run("chmod +x /srv/*; systemctl enable cache; hbmgr keygen")
-    subprocess.run(["cp", "--archive", first.root, workdir / "n2"], check=True)
-    with SystemdNode(first, "n1") as n1, SystemdNode(CleanSystem(workdir / "n2"), "n2") as n2:
-        n1.connect(n2)
-        for node in (n1, n2):
-            node.run("systemctl restart opensvc-hb")
-        yield n1, n2
-
-
-def runs_of(node):
-    """Return when the program ran on a node: first and last moment of each time."""
-    runs = []
-    path = node.system.root / "srv/alive"
-    for at in map(float, path.read_text().split() if path.exists() else ()):
-        if runs and at - runs[-1][1] < 1.0:
-            runs[-1][1] = at
-        else:
-            runs.append([at, at])
-    return runs
+def site(workdir, needs_root, suite):
+    with Site(files=FILES, configuration="systemctl enable cache; hbmgr keygen") as site:
+        site.suite = suite
+        site.boot(workdir)
+        site.watch.pause_s = 0.025
+        site.watch.add(Parts("web", commands=("/bin/bash /srv/shop",)))
+        yield site
 
 
 @pytest.mark.parametrize("suite", SUITES)
-def test_systemd_unit_of_service_runs_on_only_one_node_even_if_started_by_hand(pair):
-    n1, n2 = pair
+def test_systemd_unit_of_service_runs_on_only_one_node_even_if_started_by_hand(site):
+    n1, n2 = site.nodes
     n1.run("hbmgr on job && hbmgr on web && systemctl is-active shop")
     n2.run("systemctl enable shop && systemctl start shop")
     assert n2.status("systemctl is-active shop") == "inactive"
@@ -112,16 +89,13 @@ def test_systemd_unit_of_service_runs_on_only_one_node_even_if_started_by_hand(p
     assert n1.status("systemctl is-active shop") == "inactive"
     n2.wait("hbmgr status web", "STOPPED       STARTED")
 
-    n2.run("systemctl enable shop; rm -f /srv/cache_at_stop; systemctl poweroff")
+    n2.run("systemctl enable shop; rm -f /srv/cache_at_stop")
+    n2.shut_down()
     n1.wait("hbmgr status web | grep '^web *STARTED'", "web")
     assert n1.run("systemctl is-active shop").strip() == "active"
-    both = [(one, other) for one in runs_of(n1) for other in runs_of(n2)]
-    assert both
-    assert not [pair for pair in both if max(pair[0][0], pair[1][0]) < min(pair[0][1], pair[1][1])]
     assert (n2.system.root / "srv/cache_at_stop").read_text() == "active\n"
 
-    n2.__exit__()
-    n2.__enter__()
+    n2.power_on()
     n2.wait(
         "journalctl --boot --unit opensvc-hb", "Start"
     )  # a unit that waits for the boot keeps it from nothing
@@ -129,15 +103,13 @@ def test_systemd_unit_of_service_runs_on_only_one_node_even_if_started_by_hand(p
 
 
 @pytest.mark.parametrize("suite", SUITES[:1])
-def test_node_whose_systemd_hangs_has_an_alarm_and_gets_no_planned_move(pair):
-    n1, n2 = pair
+def test_node_whose_systemd_hangs_has_an_alarm_and_gets_no_planned_move(site):
+    n1, n2 = site.nodes
     n1.run("hbmgr on job && hbmgr on web")
-    began = n1.run("systemctl show -p InvocationID shop")
-    os.kill(n2.pid, signal.SIGSTOP)
-    n1.wait_limit_s = 120.0
-    n1.wait("hbmgr status", "systemd on n2 has not answered")
-    assert "n2 cannot start it: systemd does not answer" in n1.run("! hbmgr switch web 2>&1")
-    assert n1.run("systemctl show -p InvocationID shop") == began
+    with site.watch.expecting(Outcome.UNTOUCHED):
+        os.kill(n2.pid, signal.SIGSTOP)
+        n1.wait("hbmgr status", "systemd on n2 has not answered")
+        assert "n2 cannot start it: systemd does not answer" in n1.run("! hbmgr switch web 2>&1")
 
     os.kill(n2.pid, signal.SIGCONT)
     n1.wait_for(lambda: "systemd" not in n1.report(), "the alarm has ended")
@@ -145,11 +117,11 @@ def test_node_whose_systemd_hangs_has_an_alarm_and_gets_no_planned_move(pair):
 
 
 @pytest.mark.parametrize("suite", SUITES[:1])
-def test_optional_unit_that_fails_is_named_and_keeps_nothing_down(pair):
+def test_optional_unit_that_fails_is_named_and_keeps_nothing_down(site):
     """`hbmgr add --docker` writes these lines for the units around docker."""
-    n1, n2 = pair
+    n1, n2 = site.nodes
     section = "unit = shop\nmonitor = true\n\n[app#2]\nunit = wiki\noptional = true\nrestart = 2"
-    for node in pair:
+    for node in site.nodes:
         (node.system.root / "etc/systemd/system/wiki.service").write_text(WIKI)
         (node.system.root / "etc/opensvc/web.env").write_text(SERVICE.format(section))
         node.run("systemctl daemon-reload; hbmgr reload")

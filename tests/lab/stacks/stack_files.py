@@ -6,7 +6,6 @@ folder, and passes the request on to each host of $BEHIND. So one request to the
 
 import json
 from collections.abc import Mapping
-from pathlib import Path
 
 SERVE = """\
 #!/bin/sh
@@ -173,14 +172,5 @@ FURTHER_FILES = {
 PROGRAMS = {"root/tree/bin/serve": SERVE, "root/tree/www/cgi-bin/rows": ROWS, "root/make-image": MAKE_IMAGE}
 
 
-def write_files(root: Path, files: Mapping[str, str], mode: int = 0o644) -> None:
-    for name, text in files.items():
-        (root / name).parent.mkdir(parents=True, exist_ok=True)
-        (root / name).write_text(text)
-        (root / name).chmod(mode)
-
-
-def write_stacks(root: Path, stacks: Mapping[str, object]) -> None:
-    write_files(
-        root, {f"opt/{name}/compose.yaml": json.dumps(stack, indent=1) for name, stack in stacks.items()}
-    )
+def stack_files(stacks: Mapping[str, object]) -> dict[str, str]:
+    return {f"opt/{name}/compose.yaml": json.dumps(stack, indent=1) for name, stack in stacks.items()}

@@ -3,14 +3,14 @@
 The cluster has only networks, so nothing but the knowledge of its disks keeps it from mounting one twice.
 """
 
-import os
-import time
+from typing import ClassVar
 
 import pytest
 
 from tests.lab.server_site import Site
-from tests.lab.stacks.stack_files import PREPARE_IMAGES, PROGRAMS, server, write_files, write_stacks
+from tests.lab.stacks.stack_files import PREPARE_IMAGES, PROGRAMS, server, stack_files
 from tests.lab.stacks.stack_host import ADDRESS, LIMIT_S, PACKAGES
+from tests.lab.watch import Outcome
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 
@@ -38,27 +38,18 @@ def copy(name, destination):
 class Story(Site):
     """Each node also has a disk of its own."""
 
-    def make_server(self, root, disks):
-        image = root.with_suffix(".own")
-        image.touch()
-        os.truncate(image, 32 << 20)
-        return super().make_server(root, {**disks, "own": self.attach(image)})
+    own_disks: ClassVar = {"own": 32 << 20}
 
     def prepare(self):
-        self.n1, self.n2 = self.nodes
         self.n1.run("hbmgr setup n2 --networks-alone --yes", LIMIT_S)
         self.n1.run(f"mkfs.ext4 -q {SHARED_DISK}")
-        self.each(f"mkfs.ext4 -q {OWN_DISK}")
-
-    def each(self, command):
-        for node in self.nodes:
-            node.run(command, LIMIT_S)
+        self.run_on_both(f"mkfs.ext4 -q {OWN_DISK}")
 
     def define(self, name, sections, defaults=""):
         for node in self.nodes:
             text = HEAD.format(defaults=defaults) + sections
-            write_files(node.system.root, {f"etc/opensvc/{name}.env": text})
-        self.each("hbmgr reload")
+            node.system.write({f"etc/opensvc/{name}.env": text})
+        self.run_on_both("hbmgr reload")
         for node in self.nodes:
             node.wait_for(lambda node=node: "UNKNOWN" not in node.states(name).values(), "all have reported")
 
@@ -72,7 +63,7 @@ class Story(Site):
 
     def end(self, name):
         self.n1.run(f"hbmgr off {name}", LIMIT_S)
-        self.each(f"rm /etc/opensvc/{name}.env; hbmgr reload --force")
+        self.run_on_both(f"rm /etc/opensvc/{name}.env; hbmgr reload --force")
 
     def expect_page(self, path, text):
         self.client.wait(f"curl --silent --max-time 2 http://{ADDRESS}/{path}", text)
@@ -81,7 +72,7 @@ class Story(Site):
         node.wait_for(lambda: node.daemon_status()["services"][name]["protection"] == "protected", "ready")
 
     def back_a_shared_disk_up(self):
-        self.each("mkdir /srv/shared")
+        self.run_on_both("mkdir /srv/shared")
         self.define("shared", disk(SHARED_DISK, "shared") + "always_on = nodes\n")
         assert "remove always_on" in self.refusal(self.n1, "hbmgr on shared")
         sections = disk(SHARED_DISK, "shared") + copy("shared", "/var/backups/shared")
@@ -99,7 +90,7 @@ class Story(Site):
         self.end("shared")
 
     def fail_over_to_a_scratch_disk(self):
-        self.each("mkdir /srv/scratch")
+        self.run_on_both("mkdir /srv/scratch")
         self.define("scratch", disk(OWN_DISK, "scratch"), "accept_differences = fs#1")
         active, standby = self.start("scratch")
         self.await_protection(standby, "scratch")
@@ -110,7 +101,7 @@ class Story(Site):
         self.end("scratch")
 
     def copy_to_own_disks(self):
-        self.each("mkdir /srv/own")
+        self.run_on_both("mkdir /srv/own")
         web = WEB.format("own") + copy("own", "/srv/own")
         self.define("own", disk(OWN_DISK, "own") + web)
         assert "no copy of sync#1 reaches it" in self.refusal(self.n1, "hbmgr on own")
@@ -125,7 +116,9 @@ class Story(Site):
 
         active.run("hbmgr off own", LIMIT_S)
         self.define("own", f"{web}dstfs = /srv/own\n")
-        self.each(f"echo '{OWN_DISK} /srv/own ext4 nofail' >>/etc/fstab; mkdir -p /srv/own; mount /srv/own")
+        self.run_on_both(
+            f"echo '{OWN_DISK} /srv/own ext4 nofail' >>/etc/fstab; mkdir -p /srv/own; mount /srv/own"
+        )
         assert self.start("own")[0] is active
         active.run("svcmgr -s own syncnodes --force", LIMIT_S)
         self.await_protection(active, "own")
@@ -169,12 +162,12 @@ class Story(Site):
         self.end("pg")
 
     def adopt_a_stack(self):
-        write_files(self.n1.system.root, PROGRAMS, 0o755)
+        self.n1.system.write(PROGRAMS)
         self.n1.run(f"{PREPARE_IMAGES}docker save app | ssh n2 docker load", LIMIT_S)
         shop = server("shop", "/rows", volumes=["rows:/rows"], ports=["80:80"])
         stack = {"name": "boutique", "services": {"shop": shop}, "volumes": {"rows": {}}}
         for node in self.nodes:
-            write_stacks(node.system.root, {"shop": stack})
+            node.system.write(stack_files({"shop": stack}))
         ask = "curl --silent --max-time 5 http://192.0.2.1/cgi-bin/rows"
         self.n1.run("cd /opt/shop; docker compose up --detach", LIMIT_S)
         self.client.wait(f"{ask}?bought", "bought")
@@ -205,6 +198,4 @@ STEPS = (
 def test_file_that_would_lose_data_is_refused_by_name_and_its_remedy_works(workdir, needs_root):
     with Story("docker-host", PACKAGES) as story:
         story.boot(workdir, ["data"])
-        for step in STEPS:
-            print(f"==== {time.strftime('%T')} {step.__name__}")
-            step(story)
+        story.watch.play(story, dict.fromkeys(STEPS, Outcome.MAY_MOVE))

@@ -5,14 +5,14 @@ They share each switch and each fault, so this is one test.
 
 import json
 import re
-import time
 
 import pytest
 
 from tests.documented import excerpt
-from tests.lab.server_site import Server
-from tests.lab.stacks.stack_files import FOLDERS, FURTHER_FILES, STACKS, plain_stack, write_files
+from tests.lab.rack import Server
+from tests.lab.stacks.stack_files import FOLDERS, FURTHER_FILES, STACKS, plain_stack
 from tests.lab.stacks.stack_host import ADDRESS, LIMIT_S, SERVICE, StackHost, docker_site, wait_until_none
+from tests.lab.watch import Outcome
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 
@@ -33,11 +33,11 @@ class Story(StackHost):
 
     def prepare(self) -> None:
         self.set_up()
-        write_files(self.n1.system.root, FURTHER_FILES)
+        self.n1.system.write(FURTHER_FILES)
         self.n1.run("docker network create back")
         self.deploy(self.n1, STACKS, FOLDERS)
-        wait_until_none(lambda: self.missing_words("192.0.2.1"))
-        self.store("before-add", "192.0.2.1")
+        wait_until_none(self.missing_words)
+        self.store("before-add")
 
     def add(self) -> None:
         proposal = self.n1.run(
@@ -46,6 +46,7 @@ class Story(StackHost):
         for reason in ("shop shares the network back with tables", "backup shares the volume tables_db"):
             assert reason in proposal
         assert "does not move" not in self.type(self.n1, f"hbmgr add {SERVICE} --ip")
+        self.find_stacks_in_service()
         self.expect_data_on(self.n1)
         self.expect_protected()
         assert "nothing to do" in self.type(self.n1, f"hbmgr add {SERVICE} --ip")
@@ -83,7 +84,6 @@ class Story(StackHost):
 
     def join(self) -> None:
         """The cluster names a new stack behind the proxy, with the command that lets it join."""
-        others = self.start_times(self.n1)
         self.deploy(self.n1, {"wiki": plain_stack("wiki")}, WIKI)
         wait_until_none(self.missing_words)
         self.store("before-join")
@@ -93,7 +93,6 @@ class Story(StackHost):
         assert "nothing to do" in self.type(self.n1, command)
         self.expect_data_on(self.n1)
         self.expect_protected()
-        assert others <= self.start_times(self.n1)
 
     def add_a_volume(self) -> None:
         """A switch just after the deployment names the new volume, and the printed command rescues it."""
@@ -139,8 +138,7 @@ class Story(StackHost):
         )
         blog_folders = self.folders.pop("blog")
         assert self.container_pids(self.n2)
-        self.n2.set_cable(is_connected=False)
-        self.n2.set_disks(["hb"], are_connected=False)
+        self.n2.set_isolated(True)
         wait_until_none(lambda: "" if ADDRESS in self.n1.status("ip address") else "n1 has not the address")
         self.expect_nothing_on(self.n2)
         assert "reset" not in self.n2.status("cat /var/log/opensvc/guardian.log")
@@ -150,8 +148,7 @@ class Story(StackHost):
             "mv /opt/blog/good.yaml /opt/blog/compose.yaml; cd /opt/blog; docker compose up -d", LIMIT_S
         )
         self.folders["blog"] = blog_folders
-        self.n2.set_disks(["hb"], are_connected=True)
-        self.n2.set_cable(is_connected=True)
+        self.n2.set_isolated(False)
         self.expect_data_on(self.n1)
         self.expect_protected()
 
@@ -192,24 +189,24 @@ class Story(StackHost):
         self.expect_nothing_on(self.n2)
         starts = [f"cd /opt/{name}; docker compose --progress quiet up -d" for name in (*STACKS, "wiki")]
         self.n2.run("\n".join([*mounts, *starts]), LIMIT_S)
-        wait_until_none(lambda: self.missing_words("192.0.2.2"))
+        self.address = "192.0.2.2"
 
 
-STEPS = (
-    Story.prepare,
-    Story.add,
-    Story.switch,
-    Story.prune_the_spare_node,
-    Story.update,
-    Story.join,
-    Story.add_a_volume,
-    Story.kill_one_stack,
-    Story.cut_power,
-    Story.isolate,
-    Story.leave,
-    Story.end_docker,
-    Story.remove,
-)
+STEPS = {
+    Story.prepare: Outcome.STAYS,
+    Story.add: Outcome.STAYS,
+    Story.switch: Outcome.MAY_MOVE,
+    Story.prune_the_spare_node: Outcome.MAY_MOVE,
+    Story.update: Outcome.STAYS,
+    Story.join: Outcome.UNTOUCHED,
+    Story.add_a_volume: Outcome.MAY_MOVE,
+    Story.kill_one_stack: Outcome.STAYS,
+    Story.cut_power: Outcome.MAY_MOVE,
+    Story.isolate: Outcome.MAY_MOVE,
+    Story.leave: Outcome.STAYS,
+    Story.end_docker: Outcome.MAY_MOVE,
+    Story.remove: Outcome.STAYS,
+}
 
 
 @pytest.mark.timeout(2400)
@@ -217,7 +214,4 @@ def test_stacks_of_one_host_keep_all_that_they_have_acknowledged(workdir, needs_
     """The verdict is green before each fault that is survived, and not green while a node is unfit."""
     with docker_site() as site:
         site.boot(workdir, ["data"])
-        story = Story(site)
-        for step in STEPS:
-            print(f"==== {time.strftime('%T')} {step.__name__}")
-            step(story)
+        site.watch.play(Story(site), STEPS)

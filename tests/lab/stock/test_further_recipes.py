@@ -2,13 +2,13 @@
 
 import os
 import re
-import time
 from pathlib import Path
 
 import pytest
 
 from tests import released
 from tests.lab.server_site import DISK_BYTES, Site
+from tests.lab.watch import Outcome
 from tests.waiting import poll
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
@@ -86,11 +86,17 @@ def lines_of(page: str, heading: str) -> list[tuple[str, str]]:
     return re.findall(r"(?m)^    (\w+)# (.*)", section)
 
 
+STEPS = {
+    Story.add: Outcome.STAYS,
+    Story.upgrade: Outcome.MAY_MOVE,
+    Story.fill_and_grow: Outcome.MAY_MOVE,
+    Story.serve_names: Outcome.UNTOUCHED,
+    Story.cut_power: Outcome.MAY_MOVE,
+}
+
+
 @pytest.mark.timeout(1200)
 def test_rows_and_names_are_served_after_the_recipes_and_a_power_cut(workdir, needs_root):
     with Site("further-recipes", "postgresql-common dnsmasq", OLD_POSTGRESQL) as site:
         site.boot(workdir, ["pg"])
-        story = Story(site, workdir / "pg.img")
-        for step in (story.add, story.upgrade, story.fill_and_grow, story.serve_names, story.cut_power):
-            print(f"==== {time.strftime('%T')} {step.__name__}")
-            step()
+        site.watch.play(Story(site, workdir / "pg.img"), STEPS)

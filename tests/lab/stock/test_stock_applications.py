@@ -11,9 +11,11 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.lab.server_site import Server, Site
+from tests.lab.rack import Server
+from tests.lab.server_site import Site
 from tests.lab.stock.recipes import read_recipes
 from tests.lab.stock.stock_clients import CLIENTS, UPLOAD_PAGE
+from tests.lab.watch import Outcome, Parts
 from tests.waiting import poll
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
@@ -51,6 +53,7 @@ class Story:
     def __init__(self, site: Site) -> None:
         self.client = site.client
         self.n1, self.n2 = site.nodes
+        self.watch = site.watch
         self.recipes = read_recipes()
         assert self.recipes.keys() == CLIENTS.keys()
         self.acknowledged: dict[str, list[str]] = {name: [] for name in CLIENTS}
@@ -111,6 +114,10 @@ class Story:
         print(node.status("hbmgr status"))
         node.run("! hbmgr health")
 
+    def units(self, name: str) -> tuple[str, ...]:
+        units = re.findall(r"(?m)^unit = (.*)", self.n1.run(f"cat /etc/opensvc/{name}.env"))
+        return tuple(unit.removesuffix(".service") for unit in units)
+
     def move_all(self, node: Server) -> None:
         node.run(f"hbmgr switch {','.join(CLIENTS)} --to {node.name}", LIMIT_S)
         self.expect_data_on(node)
@@ -132,6 +139,10 @@ class Story:
     def add(self) -> None:
         self.type([recipe.add for recipe in self.recipes.values()])
         self.expect_data_on(self.n1)
+        self.watch.add(
+            *(Parts(name, self.recipes[name].address, units=self.units(name)) for name in DATABASES)
+        )
+        self.watch.lost_writes = self.missing_items
         self.store("after-add")
         self.expect_protected()
 
@@ -212,32 +223,29 @@ class Story:
         """The commands that `remove` prints bring the data back without the cluster."""
         self.store("before-remove")
         for name, recipe in self.recipes.items():
-            units = re.findall(r"(?m)^unit = (.*)", self.n1.run(f"cat /etc/opensvc/{name}.env"))
+            units = self.units(name)
             mounts = re.findall(r"(?m)^    (mount .*)", self.n1.run(f"hbmgr remove {name}", LIMIT_S))
             address = f"ip address add {recipe.address}/24 dev eth0"
             self.n1.run("\n".join([*mounts, address, f"systemctl start {' '.join(units)}"]), LIMIT_S)
         wait_until_none(self.missing_items)
 
 
-STEPS = (
-    Story.prepare,
-    Story.add,
-    Story.restore,
-    Story.mount_on_the_spare_node,
-    Story.move_further_data,
-    Story.switch,
-    Story.cut_power,
-    Story.lose_data_disks,
-    Story.upgrade,
-    Story.remove,
-)
+STEPS = {
+    Story.prepare: Outcome.STAYS,
+    Story.add: Outcome.STAYS,
+    Story.restore: Outcome.STAYS,
+    Story.mount_on_the_spare_node: Outcome.MAY_MOVE,
+    Story.move_further_data: Outcome.STAYS,
+    Story.switch: Outcome.MAY_MOVE,
+    Story.cut_power: Outcome.MAY_MOVE,
+    Story.lose_data_disks: Outcome.MAY_MOVE,
+    Story.upgrade: Outcome.MAY_MOVE,
+    Story.remove: Outcome.STAYS,
+}
 
 
 @pytest.mark.timeout(2400)
 def test_stock_applications_keep_all_that_they_have_acknowledged(workdir, needs_root):
     with Site("twelve-servers", PACKAGES, f"apt-get update -qq; {REINSTALL} --download-only") as site:
         site.boot(workdir, DISKS)
-        story = Story(site)
-        for step in STEPS:
-            print(f"==== {time.strftime('%T')} {step.__name__}")
-            step(story)
+        site.watch.play(Story(site), STEPS)

@@ -6,7 +6,7 @@ from typing import NamedTuple
 from opensvc_hb.node.finding.briefs.choice import brief_of
 from opensvc_hb.node.finding.edge import line_with_sudo
 from opensvc_hb.node.findings import entries_of
-from tests.lab.week.watch import now_s
+from tests.lab.watch import now_s
 from tests.lab.week.week_base import LIMIT_S, BaseWeek, as_sudo_user, type_on
 from tests.nodes import ClusterNode, LabError
 from tests.waiting import poll

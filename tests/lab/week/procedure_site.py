@@ -2,7 +2,7 @@
 
 import re
 
-from tests.lab.server_site import Server
+from tests.lab.rack import Server
 from tests.lab.week.procedures import CERTBOT_OPTIONS, MARIADB, SQL, UPGRADED, Procedure
 from tests.lab.week.week_base import LIMIT_S, type_on
 from tests.lab.week.week_site import DATABASE_UNIT, PACKAGES, PHP_UNIT, Week

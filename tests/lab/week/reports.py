@@ -7,7 +7,7 @@ import time
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from tests.lab.week.watch import now_s
+from tests.lab.watch import now_s
 
 # A client needs 2.5 s to give up a dead connection and to try again, and ARP needs a second.
 OUTAGE_SLACK_S = 4.0

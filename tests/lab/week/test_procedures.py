@@ -10,9 +10,10 @@ import re
 import pytest
 
 from tests.lab.agents.trees import REAL
+from tests.lab.watch import Outcome
 from tests.lab.week.procedure_site import ProcedureSite
 from tests.lab.week.procedures import PROCEDURES
-from tests.lab.week.week_judge import Event, Outcome, play
+from tests.lab.week.week_judge import Event, play
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 

@@ -5,7 +5,6 @@
 
 import contextlib
 import enum
-import functools
 import itertools
 import shlex
 import subprocess
@@ -14,8 +13,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
+from tests.lab.watch import Watch, now_s
 from tests.lab.week.reports import Message
-from tests.lab.week.watch import Parts, Watch, now_s
 from tests.nodes import ClusterNode, LabError, on_each
 from tests.waiting import poll
 
@@ -65,6 +64,7 @@ class BaseWeek(contextlib.ExitStack):
     nodes: Sequence[ClusterNode]  # all three machines
     active: ClusterNode
     spare: ClusterNode
+    watch: Watch
     _log: Path  # the output of week_clients.py
     _outage_ends: tuple[float, ...] = ()
 
@@ -72,13 +72,6 @@ class BaseWeek(contextlib.ExitStack):
 
     @abstractmethod
     def address(self, service: str) -> str: ...
-
-    @abstractmethod
-    def parts(self, service: str) -> Parts: ...
-
-    @abstractmethod
-    def command_on(self, node: ClusterNode, argv: Sequence[str]) -> Sequence[str]:
-        """Return the command that runs a program on a node until its power is off; nothing while it is."""
 
     @abstractmethod
     def stored_rows(self) -> set[int]: ...
@@ -214,25 +207,6 @@ class BaseWeek(contextlib.ExitStack):
         """Ask the kernel, because the node's daemon may be away."""
         addresses = node.status("ip -brief address")
         return {name for name in self.services if f" {self.address(name)}/" in addresses}
-
-    @functools.cached_property
-    def _watch(self) -> Watch:
-        launchers = {node.name: functools.partial(self.command_on, node) for node in self.pair}
-        return self.enter_context(Watch(launchers, [self.parts(service) for service in self.services]))
-
-    def take_overlaps(self) -> list[str]:
-        """Return a text for each time that a service was on both nodes. The first call begins to watch."""
-        return self._watch.take_overlaps()
-
-    def standing_still(self, node: ClusterNode) -> contextlib.AbstractContextManager:
-        """Return the context in which a node is paused, wakes, and must give its services up at once."""
-        return self._watch.excusing(node.name)
-
-    def processes(self) -> str:
-        """Return a text that changes with each new start of an application on the active node."""
-        return self.active.status(
-            f"systemctl show --property MainPID,ExecMainStartTimestampMonotonic {' '.join(self.units)}"
-        )
 
     def wait_until_moved(self, services: Iterable[str] = ()) -> None:
         self.spare.wait_for(

@@ -12,11 +12,12 @@ import os
 import re
 from collections.abc import Callable, Iterable
 
+from tests.lab.watch import Outcome
 from tests.lab.week import application_events as applications
 from tests.lab.week import machine_events as machines
 from tests.lab.week.advice import mistake
 from tests.lab.week.week_base import Trait
-from tests.lab.week.week_judge import Event, Outcome, Site
+from tests.lab.week.week_judge import Event, Site
 from tests.vm.week import kernel_events as kernels
 from tests.vm.week import restore_events as restores
 

@@ -1,32 +1,19 @@
-"""Plays one event of a week, and judges it from outside."""
+"""Plays one event of a week. The watch judges it, and the clients' waits, the data and the messages do."""
 
 import enum
 import os
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
+from tests.lab.watch import Harm, Outcome, Seen, now_s
 from tests.lab.week.advice import follow_advice
 from tests.lab.week.reports import Outage
-from tests.lab.week.watch import now_s
 from tests.lab.week.week_base import GAP_MAX_S, BaseWeek, Trait
 
 MESSAGES_MAX = 2  # one for an incident, and one for its end
 # A client may wait for one timeout, and so much longer. With a timeout of up to 15 s, a lost minute shows.
 UNTOUCHED_SLACK_S = 20.0  # TCP and DRBD try again
 START_SLACK_S = 45.0  # a slow machine stops and starts the service
-
-
-class Outcome(enum.Enum):
-    """What an event may do to the services."""
-
-    UNTOUCHED = "the same processes go on"
-    STAYS = "the services stay on their node"
-    MAY_MOVE = "the services may move"
-    MAY_RESET = "the services may move, and their former node may be reset"
-
-    @property
-    def may_move(self) -> bool:
-        return self in (Outcome.MAY_MOVE, Outcome.MAY_RESET)
 
 
 class Site(enum.Flag):
@@ -40,16 +27,14 @@ class Site(enum.Flag):
 
 
 class Fault(enum.Enum):
-    TWICE = "a service was on both nodes"
+    """What a week forbids besides the harms that the watch finds."""
+
     LONG_WAIT = "a client has waited too long"
     RESET = "a needless reset"
-    LOST_ROWS = "confirmed rows are lost"
     DAMAGE = "the data disk is damaged"
     UNEQUAL_REPLICAS = "the replicas differ"
     FOREIGN_CHANGE = "the cluster has changed a file of the running service"
     DIFFERENCE = "an exit status, the data or the programs differ from the plain server's"
-    MOVED = "a service has moved"
-    RESTARTED = "an application was restarted"
     MESSAGES = "too many messages"
     SILENCE = "no message has reported the outage of a failure"
     WRONG_OUTAGE = "a message reports another outage than the client has seen"
@@ -75,15 +60,13 @@ class Event(NamedTuple):
 class Observation(NamedTuple):
     waits_s: dict[str, float]  # the longest wait of each client
     needless_wait_s: float  # the longest one of the cluster's clients, while a server could have answered
-    has_moved: bool
-    has_new_processes: bool
-    lost_rows: list[int]
+    seen: Seen
 
 
 def observe(week: BaseWeek, event: Event) -> Observation:
     """Play an event; fail unless the clients are served and the services protected afterwards."""
     week.gather()
-    processes = week.processes()
+    before = week.watch.look(is_whole=True)
     began_at = now_s()
     event.act(week)
     week.wait_until_served()
@@ -91,8 +74,7 @@ def observe(week: BaseWeek, event: Event) -> Observation:
     possible_at = max([began_at, *week.take_outage_ends()])
     needless_wait_s = max(week.longest_wait_s(service, possible_at) for service in week.services)
     week.wait_until_protected()
-    has_moved = bool(week.services_on(week.spare))
-    return Observation(waits_s, needless_wait_s, has_moved, week.processes() != processes, week.lost_rows())
+    return Observation(waits_s, needless_wait_s, week.watch.since(before, is_whole=True))
 
 
 def wrong_outages(week: BaseWeek, outages: Sequence[Outage]) -> list[str]:
@@ -108,36 +90,33 @@ def wrong_outages(week: BaseWeek, outages: Sequence[Outage]) -> list[str]:
     return wrong
 
 
-def play(week: BaseWeek, event: Event) -> dict[Fault, object]:
+def play(week: BaseWeek, event: Event) -> dict[Harm | Fault, object]:
     """Play an event, and print the clients' waits; return each fault with its evidence."""
     print(f"==== {event.name}")
-    overlaps = week.take_overlaps()
-    seen = observe(week, event)
+    waits_s, needless_wait_s, seen = observe(week, event)
+    has_new_processes = bool(seen.stops)
     resets = week.take_resets()
     bad_advice = follow_advice(week)
-    messages = week.take_messages(is_news_expected=event.is_reported or seen.has_new_processes)
+    messages = week.take_messages(is_news_expected=event.is_reported or has_new_processes)
     outages = [outage for message in messages or () for outage in message.outages]
-    overlaps += week.take_overlaps()
+    overlaps = [*seen.overlaps, *week.watch.take_overlaps()]
     overlaps += sorted(week.services_on(week.active) & week.services_on(week.spare))
     limit_s = event.wait_limit_s(week.timeout_s)
-    is_harmless = event.outcome is Outcome.UNTOUCHED and max(seen.waits_s.values()) <= GAP_MAX_S
-    figures = [f"{client} {wait_s:.1f} s" for client, wait_s in seen.waits_s.items()]
-    figures.append(f"{seen.needless_wait_s:.1f} of {limit_s:g} s that are allowed")
+    is_harmless = event.outcome is Outcome.UNTOUCHED and max(waits_s.values()) <= GAP_MAX_S
+    figures = [f"{client} {wait_s:.1f} s" for client, wait_s in waits_s.items()]
+    figures.append(f"{needless_wait_s:.1f} of {limit_s:g} s that are allowed")
     figures.append(f"{len(resets)} resets")
     if messages is not None:
         figures.append(f"{len(messages)} messages")
     print(f"MEASURED {event.name}: {', '.join(figures)}, at a load of {os.getloadavg()[0]:.1f}")
     evidence = {
-        Fault.TWICE: overlaps,
-        Fault.LONG_WAIT: seen.needless_wait_s > limit_s and seen.needless_wait_s,
+        **seen._replace(overlaps=overlaps).harms(event.outcome),
+        Fault.LONG_WAIT: needless_wait_s > limit_s and needless_wait_s,
         Fault.RESET: event.outcome is not Outcome.MAY_RESET and resets,
-        Fault.LOST_ROWS: seen.lost_rows,
-        Fault.DAMAGE: seen.has_new_processes and week.damage(),
-        Fault.UNEQUAL_REPLICAS: seen.has_new_processes and week.unequal_blocks(),
+        Fault.DAMAGE: has_new_processes and week.damage(),
+        Fault.UNEQUAL_REPLICAS: has_new_processes and week.unequal_blocks(),
         Fault.FOREIGN_CHANGE: week.take_foreign_changes(),
         Fault.DIFFERENCE: week.take_differences(),
-        Fault.MOVED: seen.has_moved and not event.outcome.may_move,
-        Fault.RESTARTED: seen.has_new_processes and event.outcome is Outcome.UNTOUCHED,
         Fault.MESSAGES: len(messages or ()) > (0 if is_harmless else MESSAGES_MAX * event.incidents)
         and messages,
         Fault.SILENCE: event.is_reported and messages is not None and not outages,

@@ -4,20 +4,19 @@ The cluster is made by the manual's recipes, and has the default timeout. If AGE
 OpenSVC agent, that agent runs the services, on Debian 12: the agents need modules that later Pythons lack.
 """
 
-import contextlib
-import os
 import re
 import shutil
-from collections.abc import Sequence
 from pathlib import Path
+from typing import ClassVar
 
 from tests.lab.agents.trees import REAL
-from tests.lab.installed_lab import PATH, CleanSystem
+from tests.lab.installed_lab import CleanSystem
 from tests.lab.lease.resets import JUDGE, refused_resets
+from tests.lab.rack import Server, disk_path
 from tests.lab.real_agent_system import AGENT_PACKAGES, put_agent
-from tests.lab.server_site import INSTALL, OUR_PACKAGES, Server, Site
+from tests.lab.server_site import INSTALL, OUR_PACKAGES, Site
 from tests.lab.stock.recipes import read_recipes
-from tests.lab.week.watch import Parts
+from tests.lab.watch import Parts
 from tests.lab.week.week_base import ADD_SUDO_USER, LIMIT_S, WAKING_LIMIT_S, BaseWeek, Trait, type_on
 from tests.nodes import on_each
 
@@ -31,7 +30,6 @@ PHP_UNIT = f"php{PHP_VERSION}-fpm"
 UNITS = f"{DATABASE_UNIT} {PHP_UNIT} nginx"
 SERVICES = {"pg": "sql", "shop": "web"}  # with the kind of each one's client
 PLAIN_ADDRESS = "192.0.2.3"
-LOCAL_DISK_BYTES = 256 << 20
 # The node's own small disk, which an event can fill or break.
 MOUNT_LOCAL_DISK = """
 mkdir -p /mnt/local
@@ -66,10 +64,10 @@ class WeekServer(Server):
 
     def __init__(self, *arguments) -> None:
         super().__init__(*arguments)
-        root = self.system.root
-        with (root / "etc/hardware").open("a") as hardware:
-            hardware.write(MOUNT_LOCAL_DISK + PROTECT_SYS)
-        (root / "etc/systemd/network/eth0.network").write_text(NETWORK.format(number=self.name[1:]))
+        self.system.write({"etc/systemd/network/eth0.network": NETWORK.format(number=self.number)})
+
+    def hardware(self) -> str:
+        return super().hardware() + MOUNT_LOCAL_DISK + PROTECT_SYS
 
     def resets(self) -> list[str]:
         """The log is on the node's own disk, so a reset during a shutdown is seen after the next boot."""
@@ -81,6 +79,8 @@ class Week(Site, BaseWeek):
 
     node_names = ("n1", "n2", "n3")
     suite = "bookworm" if REAL else "trixie"
+    server_type = WeekServer
+    own_disks: ClassVar = {"local": 256 << 20}
     label = "week"
     packages = PACKAGES + (AGENT_PACKAGES if REAL else "")
     upgraded = PYTHON  # the nodes have no network, so they get these packages beforehand
@@ -103,12 +103,6 @@ class Week(Site, BaseWeek):
         put_agent(system)
         system.run(f"{self._preparation}dpkg --install {CLUSTER_PACKAGES}{INSTALL}")
 
-    def make_server(self, root: Path, disks: dict[str, str]) -> Server:
-        image = root.with_suffix(".img")
-        image.touch()
-        os.truncate(image, LOCAL_DISK_BYTES)
-        return WeekServer(root, self.client, {**disks, "local": self.attach(image)})
-
     def begin(self, workdir: Path) -> None:
         self.boot(workdir, self.disk_names)
         self.active, self.spare, self.plain = self.nodes
@@ -130,6 +124,9 @@ class Week(Site, BaseWeek):
             )
         self.add_services()
         self._start_clients()
+        for service, units in (("pg", (DATABASE_UNIT,)), ("shop", (PHP_UNIT, "nginx"))):
+            self.watch.add(Parts(service, self.address(service), disk_path(service), units))
+        self.watch.lost_writes = self.lost_rows
         self.wait_until_protected()
 
     def add_services(self) -> None:
@@ -147,18 +144,6 @@ class Week(Site, BaseWeek):
 
     def address(self, service: str) -> str:
         return self._recipes[service].address
-
-    def parts(self, service: str) -> Parts:
-        units = (DATABASE_UNIT,) if service == "pg" else (PHP_UNIT, "nginx")
-        return Parts(service, self.address(service), f"/dev/disk/by-id/scsi-{service}", units)
-
-    def command_on(self, node: Server, argv: Sequence[str]) -> Sequence[str]:
-        """Until its process 1 is systemd, a node has this host's files."""
-        pid = node.pid
-        with contextlib.suppress(OSError):
-            if Path(f"/proc/{pid}/comm").read_text() == "systemd\n":
-                return ["nsenter", "--all", "--target", str(pid), "env", "-i", f"PATH={PATH}", *argv]
-        return ()
 
     # -- the clients ------------------------------------------------------------------------------
 
@@ -210,7 +195,7 @@ class Week(Site, BaseWeek):
     def pause_beyond_takeover(self) -> None:
         """The node wakes with mounts that the other one has taken. A container cannot reset itself."""
         former_resets = self.active.resets()
-        with self.standing_still(self.active):
+        with self.watch.excusing(self.active.name):
             on_each(self.servers, lambda node: node.pause(2 * self.timeout_s))
             self.active.wait_for(
                 lambda: self.active.resets() != former_resets, "its guardian decides a reset", WAKING_LIMIT_S

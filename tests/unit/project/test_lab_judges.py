@@ -1,7 +1,7 @@
 """Each judge of the lab fails for each kind of fault that it must find. The nodes here are stand-ins.
 
-The judge of the weeks has `test_week_judge.py`, and the simulator's has the mutants. `test_lab_itself.py`,
-`test_release_facts.py` and `test_agent_sweep.py` test the judges of probes, releases and disks.
+The watch has `test_watch.py`, the weeks have `test_week_judge.py`, and the simulator has the mutants.
+`test_lab_itself.py`, `test_release_facts.py` and `test_agent_sweep.py` judge probes, releases and disks.
 """
 
 from types import SimpleNamespace

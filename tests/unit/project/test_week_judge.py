@@ -10,16 +10,15 @@ from opensvc_hb.core.reporting import history
 from opensvc_hb.daemon.incidents import wording
 from opensvc_hb.daemon.incidents.situation import Interruption
 from tests.lab.programs.upload_server import Ledger, writes_of
-from tests.lab.week import advice, watch, week_judge
+from tests.lab.watch import Harm, Outcome, Seen, now_s
+from tests.lab.week import advice, week_judge
 from tests.lab.week.advice import Advice
 from tests.lab.week.reports import Message, Outage, read_message
-from tests.lab.week.watch import Look, Parts, Watch, now_s, overlaps
 from tests.lab.week.week_base import Answer, BaseWeek, as_sudo_user
-from tests.lab.week.week_judge import Event, Fault, Outcome, play
+from tests.lab.week.week_judge import Event, Fault, play
 from tests.nodes import LabError, Result
 from tests.vm.week.copies_week import LOSS_MAX_S, lost_uploads
 from tests.vm.week.disk_check import BLOCK_BYTES, unequal_blocks
-from tests.waiting import wait_for
 
 ADVICE = Advice("frozen", "hbmgr unfreeze web", ("n1",))
 
@@ -40,7 +39,7 @@ class State:
     holders: tuple[str, ...] = ("n1",)
     overlaps: tuple[str, ...] = ()
     wait_s: float = 0.2
-    processes: str = "the first ones"
+    stops: tuple[str, ...] = ()
     stored: tuple[int, ...] = (1, 2)
     resets: tuple[str, ...] = ()
     damage: tuple[str, ...] = ()
@@ -63,6 +62,7 @@ class Site:
 
     def __init__(self, exit_status=0):
         self.state = State()
+        self.watch = self
         self.nodes = self.pair = self.active, self.spare = Node("n1", exit_status), Node("n2")
 
     def gather(self, *_arguments):
@@ -76,14 +76,18 @@ class Site:
     def services_on(self, node):
         return {"web"} if node.name in self.state.holders else set()
 
+    def look(self, is_whole):
+        return None
+
+    def since(self, _before, is_whole):
+        moves = ["web to n2"] if "n2" in self.state.holders else []
+        return Seen([], self.lost_rows(), moves, self.state.stops)
+
     def take_overlaps(self):
         return list(self.state.overlaps)
 
     def longest_wait_s(self, _client, _since):
         return self.state.wait_s
-
-    def processes(self):
-        return self.state.processes
 
     def answers(self, _client):
         return [Answer(1, 100.0), Answer(2, 119.0)]
@@ -134,7 +138,7 @@ def _reports(least_s, most_s, began_at=100.0):
     return (Message("down", (Outage("", began_at, began_at + most_s, least_s, most_s),)), NEWS)
 
 
-TAKEN_OVER = State(holders=("n2",), wait_s=19.0, processes="new ones", messages=_reports(18.0, 18.0))
+TAKEN_OVER = State(holders=("n2",), wait_s=19.0, stops=("web:nginx on n1",), messages=_reports(18.0, 18.0))
 
 
 def _takeover(**changes):
@@ -142,16 +146,16 @@ def _takeover(**changes):
 
 
 CASES = {
-    Fault.TWICE: [_takeover(holders=("n1", "n2")), _takeover(overlaps=("for a moment",))],
+    Harm.TWICE: [_takeover(holders=("n1", "n2")), _takeover(overlaps=("for a moment",))],
     Fault.LONG_WAIT: [_takeover(wait_s=60.1), (HARMLESS, State(wait_s=35.1))],
     Fault.RESET: [_takeover(resets=("n1",))],
-    Fault.LOST_ROWS: [_takeover(stored=(1,))],
+    Harm.LOST_WRITES: [_takeover(stored=(1,))],
     Fault.DAMAGE: [_takeover(damage=("a bad bitmap",))],
     Fault.UNEQUAL_REPLICAS: [_takeover(unequal_blocks=(0,))],
     Fault.FOREIGN_CHANGE: [(HARMLESS, State(foreign_changes=("site.db",)))],
     Fault.DIFFERENCE: [(HARMLESS, State(differences=("the programs at the end",)))],
-    Fault.MOVED: [(HARMLESS, State(holders=("n2",)))],
-    Fault.RESTARTED: [(HARMLESS, State(processes="new ones"))],
+    Harm.MOVED: [(HARMLESS, State(holders=("n2",)))],
+    Harm.STOPPED: [(HARMLESS, State(stops=("web:nginx on n1",)))],
     Fault.MESSAGES: [_takeover(messages=(*TAKEN_OVER.messages, NEWS)), (HARMLESS, State(messages=(NEWS,)))],
     Fault.SILENCE: [_takeover(messages=()), _takeover(messages=(NEWS,))],
     Fault.WRONG_OUTAGE: [
@@ -168,7 +172,7 @@ def test_takeover_and_harmless_event_have_no_fault(faults_of):
     assert faults_of(POWER_CUT, TAKEN_OVER) == faults_of(HARMLESS, State()) == set()
 
 
-@pytest.mark.parametrize("fault", Fault, ids=lambda fault: fault.name)
+@pytest.mark.parametrize("fault", [*Harm, *Fault], ids=lambda fault: fault.name)
 def test_each_kind_of_fault_is_found_and_no_other(faults_of, fault):
     assert [faults_of(event, state) for event, state in CASES[fault]] == [{fault}] * len(CASES[fault])
 
@@ -240,76 +244,6 @@ def test_restored_node_gets_each_command_once_and_the_status_must_then_be_well(m
     with contextlib.nullcontext() if is_cured else pytest.raises(LabError, match="no status says"):
         assert advice.follow_advice_until_well(site) == {ADVICE.finding}
     assert typed == [as_sudo_user("sudo hbmgr unfreeze web")]
-
-
-def _looks(*held_by_second):
-    return [Look(at, at + 0.1, frozenset(held.split())) for at, held in enumerate(held_by_second)]
-
-
-@pytest.mark.parametrize(
-    ("n1", "n2", "count"),
-    [
-        (_looks("web:mount", "web:mount", "", ""), _looks("", "", "web:mount", "web:mount"), 0),
-        (_looks("web:mount", "web:mount", ""), _looks("", "web:mount", "web:mount"), 0),  # within one look
-        (_looks("web:mount", "web:mount"), _looks("shop:mount", "shop:mount"), 0),
-        (_looks("web:mount", "", "", "web:mount"), _looks("", "web:mount", "web:mount", ""), 0),
-        (_looks("web:address", "web:address", "web:address"), _looks("", "web:address", "web:address"), 1),
-        (_looks("web:processes", "web:processes"), _looks("web:mount", "web:mount"), 1),
-    ],
-)
-def test_overlap_needs_parts_of_one_service_on_both_nodes_at_one_time(n1, n2, count):
-    assert len(overlaps({"n1": n1, "n2": n2})) == count
-
-
-@pytest.fixture
-def nodes(tmp_path, monkeypatch):
-    """A watch of two nodes, and a function that sets what a node has and waits until that was seen."""
-    monkeypatch.setattr(watch, "PAUSE_S", 0.001)
-    monkeypatch.setattr(watch, "RETRY_S", 0.01)
-
-    def launcher(node):
-        answer = f"while read -r _; do read -r held <{node} || exit; echo $held; echo >>{node}.asked; done"
-        return lambda _argv: ["sh", "-c", f"cd {tmp_path}; {answer}"]
-
-    def hold(node, parts):
-        (tmp_path / "new").write_text(f"{parts}\n")
-        (tmp_path / "new").replace(tmp_path / node)
-        asked = tmp_path / f"{node}.asked"
-        asked.write_text("")
-        wait_for(lambda: asked.stat().st_size > 4, f"{node} is asked")
-
-    with Watch({node: launcher(node) for node in ("n1", "n2")}, [Parts("web", "", "", ())]) as watching:
-        hold("n1", "web:address web:processes")
-        hold("n2", "")
-        yield watching, hold
-
-
-def test_watch_reports_an_overlap_that_has_ended_once(nodes):
-    watching, hold = nodes
-    assert watching.take_overlaps() == []
-    hold("n2", "web:address")
-    hold("n2", "")
-    assert "web:address on n1 and web:address on n2" in watching.take_overlaps()[0]
-    assert watching.take_overlaps() == []
-
-
-def test_node_that_stands_still_is_excused_only_meanwhile(nodes):
-    watching, hold = nodes
-    with watching.excusing("n1"):
-        hold("n2", "web:address web:processes")
-        hold("n1", "")
-    assert watching.take_overlaps() == []
-    hold("n1", "web:address")
-    hold("n1", "")
-    assert watching.take_overlaps() != []
-
-
-def test_watch_that_does_not_see_a_part_fails(nodes, monkeypatch):
-    watching, hold = nodes
-    hold("n1", "web:address")
-    monkeypatch.setattr(watch, "ANSWER_LIMIT_S", 0.0)
-    with pytest.raises(LabError, match="web:processes"):
-        watching.take_overlaps()
 
 
 def test_one_byte_makes_two_replicas_unequal(tmp_path):

@@ -56,7 +56,7 @@ def isolated(week: KernelWeek) -> Iterator[None]:
         state = node.known_states(week.bed.service).get(node.name)
         return node.boots > boots or state in ("STOPPED", "FROZEN_STOP")
 
-    with week._watch.excusing_mounts(node.name):
+    with week.watch.excusing_mounts(node.name):
         week.set_cable(node, is_connected=False)
         yield
         week.set_cable(node, is_connected=True)

@@ -6,11 +6,11 @@ import shutil
 import subprocess
 import time
 from abc import abstractmethod
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
+from tests.lab.watch import Parts, Watch, now_s
 from tests.lab.week.reports import Message
-from tests.lab.week.watch import Parts, now_s
 from tests.lab.week.week_base import (
     ADD_SUDO_USER,
     LIMIT_S,
@@ -95,11 +95,17 @@ class KernelWeek(BaseWeek):
         [owner] = (node for node in self.pair if node.is_on and self.services_on(node))
         return owner
 
-    def parts(self, service: str) -> Parts:
-        return Parts(service, SERVICE_ADDRESS, self.bed.mounted_disk, self.units)
+    @property
+    def parts(self) -> Parts:
+        return Parts(self.bed.service, SERVICE_ADDRESS, self.bed.mounted_disk, self.units)
 
-    def command_on(self, node: Vm, argv: Sequence[str]) -> Sequence[str]:
-        return node.command_for(argv)
+    @functools.cached_property
+    def watch(self) -> Watch:
+        """It begins at its first use."""
+        watch = self.enter_context(Watch(self.pair))
+        watch.add(self.parts)
+        watch.lost_writes = self.lost_rows
+        return watch
 
     def take_resets(self) -> list[str]:
         """Each boot counts for which nobody has turned the power on."""
@@ -163,7 +169,7 @@ class KernelWeek(BaseWeek):
         def has_given_up() -> bool:
             return node.boots > boots or node.known_states(self.bed.service).get(node.name) == "STOPPED"
 
-        with self.standing_still(node):
+        with self.watch.excusing(node.name):
             pause()
             self.wait_until_moved()
             self.wait_until_served(3.0)
@@ -315,7 +321,7 @@ class SharedDiskWeek(DatabaseWeek):
         _nas, disk = self._data_of(node)
         boots = node.boots
         question = f"sg_persist --read-reservation {self.bed.data_disk}"
-        with self.standing_still(node):
+        with self.watch.excusing(node.name):
             node.pause()
             self.wait_until_moved()
             self.wait_until_served(1.0)

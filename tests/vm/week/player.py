@@ -1,4 +1,4 @@
-"""Plays events one after the other on a running cluster, and knows which of them are expected to fail."""
+"""Plays events one after the other on a running cluster."""
 
 import contextlib
 from collections.abc import Callable, Iterable
@@ -8,29 +8,20 @@ import pytest
 
 from tests.lab.week.week_base import Trait, busy_processors
 from tests.lab.week.week_events import EVENTS, RESTORE_EVENTS, busy_processes_for, program_of
-from tests.lab.week.week_judge import Event, Fault, Site, play
+from tests.lab.week.week_judge import Event, Site, play
 from tests.vm.readme_beds import ReadmeBed
 from tests.vm.week.copies_week import CopiesWeek
 from tests.vm.week.kernel_week import KernelWeek, ReplicatedWeek, SharedDiskWeek
-from tests.vm.week.known_faults import KNOWN_FAULTS
 
 # The restores have a stage of their own, so that no stage takes too long.
 ORDINARY_EVENTS = [event for event in EVENTS if event not in RESTORE_EVENTS]
 SITES = {SharedDiskWeek: Site.SHARED_DISK, ReplicatedWeek: Site.REPLICATED, CopiesWeek: Site.COPIES}
 
 
-class KnownFaultSeen(AssertionError):
-    """An event has shown its known fault, and no other one."""
-
-
 def each_event(kind: type[KernelWeek], events: Iterable[Event] = ORDINARY_EVENTS):
-    """Return the mark that gives a test each event of a cluster. A known fault must show."""
-    cases = []
-    for event in program_of(SITES[kind], kind.traits, events):
-        known = KNOWN_FAULTS.get((kind, event.act))
-        marks = [pytest.mark.xfail(reason=known.reason, raises=KnownFaultSeen, strict=True)] if known else []
-        cases.append(pytest.param(event, id=event.act.__name__, marks=marks))
-    return pytest.mark.parametrize("event", cases)
+    """Return the mark that gives a test each event of a cluster."""
+    program = program_of(SITES[kind], kind.traits, events)
+    return pytest.mark.parametrize("event", program, ids=lambda event: event.act.__name__)
 
 
 class Player(contextlib.ExitStack):
@@ -47,12 +38,8 @@ class Player(contextlib.ExitStack):
         week = self._sound_week if isinstance(self._sound_week, kind) else self._begin(kind)
         self._sound_week = None
         with busy_processors(busy_processes_for(event) if Trait.WITNESS in kind.traits else 0):
-            faults: set[Fault] = set(play(week, event))
-        known = KNOWN_FAULTS.get((kind, event.act))
-        assert faults <= (known.faults if known else set())
+            assert play(week, event) == {}
         self._sound_week = week
-        if faults:
-            raise KnownFaultSeen(faults)
         return week
 
     def save_evidence(self, folder: Path) -> None:

@@ -6,7 +6,8 @@ about the disk. So the first test has no watchdog, and in the second one the clo
 
 import pytest
 
-from tests.lab.week.week_judge import Event, Outcome, play
+from tests.lab.watch import Outcome
+from tests.lab.week.week_judge import Event, play
 from tests.vm.readme_beds import SharedDiskBed
 from tests.vm.week.kernel_events import isolate_beyond_takeover_and_stop
 from tests.vm.week.kernel_week import SharedDiskWeek

@@ -5,8 +5,9 @@ That cluster has no watchdog, so only the disk keeps a woken node from writing.
 
 import pytest
 
+from tests.lab.watch import Outcome
 from tests.lab.week.machine_events import cut_power, pause_active_node
-from tests.lab.week.week_judge import Event, Outcome
+from tests.lab.week.week_judge import Event
 from tests.vm.week import multipath_week as paths
 from tests.vm.week.kernel_events import isolate_beyond_takeover_and_stop
 from tests.vm.week.multipath_week import MultipathWeek

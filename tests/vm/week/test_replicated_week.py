@@ -4,8 +4,9 @@ import subprocess
 
 import pytest
 
+from tests.lab.watch import Outcome
 from tests.lab.week.week_base import type_on
-from tests.lab.week.week_judge import Event, Outcome
+from tests.lab.week.week_judge import Event
 from tests.vm.readme_beds import ReplicatedBed
 from tests.vm.replicas import ReplicatedService
 from tests.vm.week.disk_check import damage_of

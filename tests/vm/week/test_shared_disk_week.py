@@ -1,7 +1,8 @@
 """The week of the README's cluster with a shared disk."""
 
+from tests.lab.watch import Outcome
 from tests.lab.week.week_base import type_on
-from tests.lab.week.week_judge import Event, Outcome
+from tests.lab.week.week_judge import Event
 from tests.vm.week.kernel_week import SharedDiskWeek
 from tests.vm.week.player import each_event
 

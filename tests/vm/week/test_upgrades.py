@@ -4,9 +4,10 @@ import pytest
 
 from opensvc_hb import __version__
 from tests import released
+from tests.lab.watch import Outcome
 from tests.lab.week import machine_events
 from tests.lab.week.week_base import type_on
-from tests.lab.week.week_judge import Event, Outcome, observe, play
+from tests.lab.week.week_judge import Event, observe, play
 from tests.vm.packages import install_packages
 from tests.vm.week.copies_week import CopiesWeek
 from tests.vm.week.kernel_week import KernelWeek, ReplicatedWeek, SharedDiskWeek
@@ -89,7 +90,7 @@ def test_disk_of_a_file_written_by_hand_is_reserved_once_both_nodes_are_upgraded
             (Event("the other upgrade", upgrade_last_node, Outcome.UNTOUCHED), True),
         ):
             print(f"==== {event.name}")
-            seen = observe(week, event)
-            assert not seen.lost_rows
-            assert seen.has_new_processes is event.outcome.may_move
+            seen = observe(week, event).seen
+            assert seen.harms(event.outcome) == {}
+            assert bool(seen.stops) is event.outcome.may_move
             assert is_reserved() is is_disk_reserved
