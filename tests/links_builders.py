@@ -2,6 +2,7 @@
 
 import queue
 import random
+import socket
 import threading
 import time
 
@@ -23,6 +24,7 @@ from opensvc_hb.links.wire.codec import Sealer
 from opensvc_hb.links.wire.keyring import ClusterKey, Keyring
 from opensvc_hb.links.wire.lease_block import LeaseSeal
 from opensvc_hb.links.wire.slot_format import SLOT_BYTES, decode_slot, encode_slot
+from tests.free_ports import free_port
 from tests.waiting import LIMIT_S
 
 NODES = ("deb1.opensvc.com", "deb2.opensvc.com")
@@ -46,6 +48,14 @@ def make_link(**changes):
         "line": 1,
     }
     return Link(**{**values, **changes})
+
+
+def make_loopback_link(kind, node=NODES[0], timeout_s=1.0):
+    """A network line over loopback, with a group and a port that no other test process shares."""
+    group = f"239.131.{random.randrange(256)}.{random.randrange(1, 255)}"
+    address = group if kind is LinkType.NET else "127.0.0.1"
+    port = free_port(socket.SOCK_DGRAM)
+    return make_link(node=node, type=kind, device="lo", address=address, port=port, timeout_s=timeout_s)
 
 
 def make_table(count, state=State.STARTED):

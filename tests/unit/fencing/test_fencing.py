@@ -1,10 +1,11 @@
 """Fence devices: their sections, the agents' metadata, and the proof that a node is off."""
 
+import json
 import os
 import queue
 import signal
 import threading
-from dataclasses import replace
+from dataclasses import asdict, replace
 from pathlib import Path
 
 import pytest
@@ -19,11 +20,9 @@ from opensvc_hb.daemon.watchers.fences import FenceManager, devices_of
 from opensvc_hb.errors import ConfigurationErrors
 from opensvc_hb.fencing import agent_metadata, power, worker
 from opensvc_hb.fencing.agent_metadata import option_errors, parse_metadata
-from opensvc_hb.fencing.device import Device
 from opensvc_hb.fencing.power import PowerState, Switch
 from opensvc_hb.fencing.run_agent import IS_OFF, IS_ON, CancelToken, Result, kill_process_group, run
 from opensvc_hb.links.wire.keyring import generate
-from opensvc_hb.node.json_records import read_record
 from tests.waiting import LIMIT_S, wait_for
 
 CARD = """
@@ -451,6 +450,11 @@ def test_fence_devices_of_service_are_tried_after_cluster_wide_devices(tmp_path)
     assert ["fence", "now"] in seen
 
 
+def test_answer_of_a_worker_from_a_later_release_is_read():
+    reported = {**asdict(PowerState(True, "it is off")), "of_a_later_release": 1}
+    assert worker.parse_reply(json.dumps(reported)) == PowerState(True, "it is off")
+
+
 def test_different_fence_devices_count_as_configuration_mismatch(tmp_path):
     both = read(tmp_path, CARD + "[fence#2]\nnode = n1\nagent = fence_card\nip = 10.0.0.11\n")
     seen = [
@@ -459,15 +463,3 @@ def test_different_fence_devices_count_as_configuration_mismatch(tmp_path):
     ]
     assert [sorted(config.fenced) for config in seen] == [[], ["n2"], ["n1"]]
     assert seen[0].digest != seen[1].digest == seen[2].digest
-
-
-def test_fence_device_definition_survives_json_round_trip(tmp_path):
-    import json
-    from dataclasses import asdict
-
-    device = card(tmp_path)
-    assert read_record(Device, json.loads(json.dumps(asdict(device)))) == device
-    reported = {**asdict(PowerState(True, "it is off")), "of_a_later_release": 1}
-    assert worker.parse_reply(json.dumps(reported)) == PowerState(True, "it is off"), (
-        "installed while the daemon runs"
-    )

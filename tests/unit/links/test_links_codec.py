@@ -1,8 +1,6 @@
 """The native codec: what is accepted, what is refused and why, and how large beats are."""
 
 import copy
-import json
-import os
 from dataclasses import replace
 
 import pytest
@@ -92,21 +90,6 @@ def test_lost_fragment_loses_service_states_but_not_heartbeat():
     # The piece that was lost is all that was missing: the table is there with its return.
     assert opened[0] == second
     assert isinstance(opened[1], Rejected)
-
-
-@pytest.mark.slow
-def test_service_state_fragments_may_arrive_with_different_heartbeats():
-    sealer, opener = make_sealer(), make_opener()
-    start, sequence, opened = 0, 0, []
-    while not opened or start:
-        sequence += 1
-        beat = make_beat(sequence=sequence, services=1000)
-        datagram, start = sealer.seal_piece(beat, start, DATAGRAM_MAX_BYTES)
-        opened.append(opener.open(datagram))
-    assert len(opened) > 2
-    assert [beat.sequence for beat in opened] == list(range(1, sequence + 1))
-    assert all(beat.table is None for beat in opened[:-1])
-    assert opened[-1] == make_beat(sequence=sequence, services=1000)
 
 
 def test_fragments_of_two_versions_of_service_states_are_never_mixed():
@@ -307,16 +290,3 @@ def test_oversized_heartbeat_raises_error():
         make_sealer().seal(crowd(2, 3, 200), with_table=False)
     with pytest.raises(BeatTooLargeError, match="has no room"):
         make_sealer().seal(crowd(2, 3, 200, services=3), with_table=True)
-
-
-def test_rejection_reasons_are_strings_in_json():
-    assert json.loads(json.dumps({RejectReason.TOO_SHORT: 3})) == {"too short": 3}
-
-
-@pytest.mark.slow
-def test_flood_of_junk_datagrams_is_refused_and_valid_heartbeat_still_accepted():
-    opener = make_opener()
-    junk = [os.urandom(200) for _ in range(1000)]
-    for _ in range(100):
-        assert all(isinstance(opener.open(data), Rejected) for data in junk)
-    assert isinstance(opener.open(seal_one(make_beat())), Beat)

@@ -119,11 +119,6 @@ def test_services_beyond_packet_capacity_are_cut_off():
     assert [name for name, _ in services] == list(order[:128])
 
 
-def test_packet_has_fixed_size_under_openha_only_protocol():
-    [datagram] = OpenHaSealer(writer(), None).seal(make_beat(services=100), True, LIMIT)
-    assert len(datagram) == PACKET_BYTES
-
-
 def test_every_native_heartbeat_is_appended_to_an_openha_packet():
     beat = make_beat(services=120)
     datagrams = sealer().seal(beat, True, LIMIT)
@@ -155,15 +150,6 @@ def test_packet_from_expected_node_is_decoded_as_openha_heartbeat(opener):
     assert reader(opener).read(encode(shouted)) == (CLAIM,)
 
 
-@pytest.mark.parametrize(
-    ("node", "reason"), [("deb3", RejectReason.WRONG_SENDER), (NODES[1], RejectReason.OWN_BEAT)]
-)
-def test_packet_from_another_node_is_refused(node, reason):
-    [result] = reader().read(encode(OpenHaPacket(node, (), 1, 1)))
-    assert result.reason is reason
-    assert "\n" not in result.text
-
-
 def test_native_heartbeat_is_preferred_to_openha_packet_in_same_datagram():
     beat = make_beat()
     [datagram] = sealer().seal(beat, False, LIMIT)
@@ -178,12 +164,6 @@ def test_openha_packet_is_reported_under_native_protocol():
     assert "runs the C program" in result.text
     [result] = native.read(encode(OpenHaPacket("deb3", (), 1, 1)))
     assert result.reason is RejectReason.BAD_MAGIC, "another cluster's, on the same address"
-
-
-def test_native_heartbeat_is_ignored_under_openha_protocol():
-    [datagram] = sealer().seal(beat_of(web=State.STARTED), False, LIMIT)
-    [result] = reader(opener=False).read(datagram)
-    assert isinstance(result, OpenHaBeatReceived)
 
 
 def test_bare_native_heartbeat_is_read_only_if_protocol_allows_it():

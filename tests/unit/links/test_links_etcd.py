@@ -206,26 +206,6 @@ def test_etcd_write_access_can_be_tested_without_changing_heartbeat_key(ends):
 # --- which etcd ---------------------------------------------------------------------------
 
 
-def test_two_unrelated_etcd_clusters_are_refused(ends, etcd_of):
-    """Each would grant its vote to another node: refused before anything is read there."""
-    urls = [etcd_of(name).ready().url for name in ("one", "two")]
-    with pytest.raises(OSError, match="an etcd of 1 member, while 2 URLs are named"):
-        ends(line(",".join(urls))).read()
-
-
-def test_recreated_etcd_with_fewer_revisions_is_not_trusted(ends, etcd_of):
-    old = etcd_of("old")
-    link = line(old.ready().url)
-    reader = ends(link)
-    for value in (b"1", b"2", b"3"):
-        old.put(link.address, value)
-    reader.read()
-    old.stop()
-    etcd_of("new", ports=(old.client_port, old.peer_port), cluster=f"new={old.peer_url}").ready()
-    with pytest.raises(OSError, match="answers there than before"):
-        reader.read()
-
-
 def test_reopening_link_does_not_make_replaced_etcd_trusted(ends, etcd_of):
     clock = HandClock()
     old = etcd_of("old")

@@ -53,7 +53,7 @@ def member():
 
             server = ThreadingHTTPServer(("127.0.0.1", 0), Gateway)
             made.callback(server.server_close)
-            threading.Thread(target=server.serve_forever, daemon=True).start()
+            threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
             made.callback(server.shutdown)
             return f"http://127.0.0.1:{server.server_port}"
 

@@ -5,7 +5,6 @@ import socket
 import pytest
 
 from opensvc_hb.core.model.config import LinkType
-from opensvc_hb.core.model.messages import link_tag
 from opensvc_hb.links.carrier import NATIVE_FORMAT, CarrierFormat, ForeignKind, LinkRole
 from opensvc_hb.links.network.flood import FLOOD_THRESHOLD, FloodGate
 from opensvc_hb.links.network.socket_filter import drop_count
@@ -172,7 +171,3 @@ def test_only_recently_reported_foreign_datagrams_are_filtered(reported, strange
     kernel = Kernel()
     flooded(FloodGate(kernel, EVERY_S), 10.0, **reported)
     assert kernel.asked == [strangers]
-
-
-def test_link_id_used_by_socket_filter_fits_in_four_bytes():
-    assert 0 <= link_tag("x") < 1 << 32

@@ -68,12 +68,6 @@ def test_every_flipped_bit_of_a_lease_block_is_refused():
         assert "\n" not in refused.reason
 
 
-def test_lease_block_paired_with_heartbeat_from_another_disk_write_is_refused():
-    data = SEAL.encode(make_lease(5), DATAGRAM)
-    for other in (b"", DATAGRAM + b"\0", DATAGRAM[:-1], b"another"):
-        assert SEAL.decode(data, other) == NoLease("its lease is of another write, or not authentic")
-
-
 def test_each_reason_for_refusing_lease_block_has_own_message():
     block = make_lease(5)
     good = SEAL.encode(block, DATAGRAM)

@@ -24,7 +24,8 @@ def slot(offset, line=1, device="/dev/hb", kind=LinkType.DIO, node=NODES[0]):
 @pytest.mark.parametrize("protocol", NOT_NATIVE)
 def test_monitor_file_within_openha_limits_is_accepted(protocol):
     lines = [make_link(), make_link(type=LinkType.UNICAST, address="10.101.0.2"), slot(0), slot(40)]
-    assert check(*lines, protocol=protocol) == ([], [])
+    assert check(*lines, slot(5, device="/dev/other"), protocol=protocol) == ([], [])
+    assert check(slot(0), slot(19)) == check(slot(24), slot(5)) == ([], [])
 
 
 def test_openha_limits_do_not_apply_to_native_clusters():
@@ -69,12 +70,6 @@ def test_openha_heartbeat_disk_slots_must_be_nineteen_blocks_apart(first, second
         "openha in hb.conf a heartbeat area takes 19 blocks of 512 bytes, so offsets are at least 19 apart "
         "(and 29 for both formats)"
     ]
-
-
-@pytest.mark.parametrize(("first", "second"), [(0, 19), (24, 5), (0, 20)])
-def test_heartbeat_disk_slots_exactly_nineteen_blocks_apart_are_accepted(first, second):
-    assert check(slot(first), slot(second)) == ([], [])
-    assert check(slot(0), slot(5, device="/dev/other")) == ([], [])
 
 
 def test_sending_both_heartbeat_formats_needs_ten_more_blocks_per_disk_slot():

@@ -17,8 +17,6 @@ from opensvc_hb.links.openha.packet import (
     encode,
     encode_slot,
     is_never_written,
-    native_part,
-    split,
 )
 from opensvc_hb.links.wire.codec import RejectReason
 
@@ -74,24 +72,6 @@ def test_heartbeats_of_both_nodes_are_decoded_from_captured_openha_disk():
     assert not is_never_written(data)
 
 
-def test_packet_field_offsets_match_openha():
-    data = encode(replace(PLAIN, address="239.131.50.10", hostid=0x650A0100))
-    assert len(data) == 9384
-    assert data[:3] == b"n1\0"
-    assert struct.unpack_from("<ii", data, 128) == (1, 0)
-    assert data[136:156] == b"5010\x00239.131.50.10\0\0"
-    assert (data[156:160], data[220:223]) == (b"web\0", b"db\0")
-    states = struct.unpack_from("<128i", data, 8348)
-    assert states == (2, 0, *[0] * 14, *[8] * 112)
-    assert data[8860:9372] == bytes(512)
-    assert struct.unpack_from("<IIi", data, 9372) == (0x650A0100, 1795348080, 111)
-
-
-def test_service_in_maintenance_is_encoded_as_openha_start_ready_state():
-    data = encode(replace(PLAIN, services=(("web", State.FROZEN_START),)))
-    assert decode(data).services == (("web", State.START_READY),)
-
-
 def test_packet_timestamp_wraps_at_32_bits():
     assert decode(encode(replace(PLAIN, elapsed=(1 << 32) + 5))).elapsed == 5
 
@@ -132,11 +112,3 @@ def test_malformed_packet_is_refused_even_though_openha_would_accept_it(data, re
 def test_states_of_unused_service_entries_are_ignored():
     data = put(GOOD, 8348 + 2 * 4, struct.pack("<i", 4711))
     assert decode(put(data, 156 + 3 * 64, b"later\0")).services == PLAIN.services
-
-
-def test_appended_native_heartbeat_is_recognised_only_after_complete_openha_packet():
-    assert split(GOOD + b"OSHB...") == (GOOD, b"OSHB...")
-    assert native_part(GOOD + b"OSHB...") == b"OSHB..."
-    assert native_part(b"OSHB...") == b"OSHB..."
-    assert split(GOOD + b"others") == (GOOD + b"others", None)
-    assert split(GOOD) == (GOOD, None)

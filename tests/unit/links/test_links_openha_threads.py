@@ -6,13 +6,9 @@ here by hand, and what it reads is unpacked here, so that no mistake of our code
 
 import os
 import queue
-import random
-import shutil
 import socket
 import struct
-import tempfile
 import uuid
-from pathlib import Path
 
 import pytest
 
@@ -32,8 +28,16 @@ from opensvc_hb.links.manager import Links
 from opensvc_hb.links.openha.host import Host
 from opensvc_hb.links.wire.codec import RejectReason
 from tests import etcd_bed
-from tests.free_ports import free_port
-from tests.links_builders import KEYRING, NODES, boot_clock, but_works, make_beat, make_link, take_until
+from tests.links_builders import (
+    KEYRING,
+    NODES,
+    boot_clock,
+    but_works,
+    make_beat,
+    make_link,
+    make_loopback_link,
+    take_until,
+)
 from tests.waiting import LIMIT_S, wait_for
 
 BLOCK = 512
@@ -73,30 +77,6 @@ def c_reads(data):
         services.append((name, struct.unpack_from("<i", data, 8348 + 4 * place)[0]))
     elapsed, pid = struct.unpack_from("<Ii", data, 9376)
     return node, services, elapsed, pid
-
-
-def network_line(kind, node=NODES[0], timeout_s=2.0):
-    """A line over loopback, with a group that no other test process shares."""
-    group = f"239.131.{random.randrange(256)}.{random.randrange(1, 255)}"
-    address = group if kind is LinkType.NET else "127.0.0.1"
-    return make_link(
-        node=node,
-        type=kind,
-        device="lo",
-        address=address,
-        port=free_port(socket.SOCK_DGRAM),
-        timeout_s=timeout_s,
-    )
-
-
-@pytest.fixture
-def image():
-    """A sparse image file on a file system with direct I/O (a tmpfs may have none)."""
-    directory = Path(tempfile.mkdtemp(prefix="links-openha-", dir="/var/tmp"))
-    path = directory / "hb.img"
-    path.write_bytes(bytes(1 << 20))
-    yield path
-    shutil.rmtree(directory)
 
 
 def disk_line(kind, image, offset=0, node=NODES[0]):
@@ -195,7 +175,7 @@ def beat(sequence=1, web=State.STARTED, db=State.FROZEN_STOP, **changes):
 
 @pytest.mark.parametrize("kind", NETWORKS)
 def test_our_packet_is_byte_identical_to_that_of_openha(nodes, c_listener, kind):
-    link = network_line(kind)
+    link = make_loopback_link(kind)
     heard = c_listener(link)
     node = nodes(NODES[0], Protocol.OPENHA, link)
     node.links.send(beat(web=State.FROZEN_START), with_table=False)
@@ -211,7 +191,7 @@ def test_our_packet_is_byte_identical_to_that_of_openha(nodes, c_listener, kind)
 
 def test_multicast_ttl_equals_that_of_openha(nodes, c_listener):
     """A time to live of six."""
-    link = network_line(LinkType.NET)
+    link = make_loopback_link(LinkType.NET)
     heard = c_listener(link)
     nodes(NODES[0], Protocol.BOTH, link).links.send(beat(), with_table=False)
     _, ancillary, _, _ = heard.recvmsg(20000, 256)
@@ -220,7 +200,7 @@ def test_multicast_ttl_equals_that_of_openha(nodes, c_listener):
 
 @pytest.mark.parametrize("kind", NETWORKS)
 def test_openha_can_read_packet_at_start_of_combined_datagram(nodes, c_listener, kind):
-    link = network_line(kind)
+    link = make_loopback_link(kind)
     heard = c_listener(link)
     nodes(NODES[0], Protocol.BOTH, link).links.send(beat(), with_table=True)
     data = heard.recv(9384)
@@ -230,7 +210,7 @@ def test_openha_can_read_packet_at_start_of_combined_datagram(nodes, c_listener,
 @pytest.mark.parametrize("protocol", NOT_NATIVE)
 @pytest.mark.parametrize("kind", NETWORKS)
 def test_openha_heartbeat_is_received_with_its_states(nodes, kind, protocol):
-    link = network_line(kind)
+    link = make_loopback_link(kind)
     node = nodes(NODES[1], protocol, link)
     node.drain(1)
     send(link, c_structure(NODES[0], [("web", 2), ("strange", 4), ("db", 6)], 1795348080))
@@ -242,7 +222,7 @@ def test_openha_heartbeat_is_received_with_its_states(nodes, kind, protocol):
 
 
 def test_openha_heartbeat_is_sign_of_life_under_native_protocol(nodes):
-    link = network_line(LinkType.UNICAST)
+    link = make_loopback_link(LinkType.UNICAST)
     node = nodes(NODES[1], Protocol.NATIVE, link)
     node.drain(1)
     for name in ("deb3.opensvc.com", NODES[0]):
@@ -252,7 +232,7 @@ def test_openha_heartbeat_is_sign_of_life_under_native_protocol(nodes):
 
 @pytest.mark.parametrize("protocol", NOT_NATIVE)
 def test_bad_packets_are_counted_by_reason(nodes, protocol):
-    link = network_line(LinkType.UNICAST)
+    link = make_loopback_link(LinkType.UNICAST)
     node = nodes(NODES[1], protocol, link)
     node.drain(1)
     good = c_structure(NODES[0], [("web", 2)], 1795348080)
@@ -288,7 +268,7 @@ def test_bad_packets_are_counted_by_reason(nodes, protocol):
 @pytest.mark.parametrize("kind", NETWORKS)
 @pytest.mark.parametrize("listening", [Protocol.BOTH, Protocol.NATIVE])
 def test_two_of_our_nodes_use_native_heartbeats_when_both_formats_are_sent(nodes, kind, listening):
-    link = network_line(kind)
+    link = make_loopback_link(kind)
     listener = nodes(NODES[1], listening, link)
     listener.drain(1)
     sender = nodes(NODES[0], Protocol.BOTH, link)
@@ -302,7 +282,7 @@ def test_two_of_our_nodes_use_native_heartbeats_when_both_formats_are_sent(nodes
 
 
 def test_openha_protocol_ignores_native_heartbeats(nodes):
-    link = network_line(LinkType.UNICAST)
+    link = make_loopback_link(LinkType.UNICAST)
     listener = nodes(NODES[1], Protocol.OPENHA, link)
     listener.drain(1)
     nodes(NODES[0], Protocol.BOTH, link).links.send(beat(), with_table=False)
@@ -311,7 +291,7 @@ def test_openha_protocol_ignores_native_heartbeats(nodes):
 
 
 def test_service_order_in_packet_follows_configuration(nodes, c_listener):
-    link = network_line(LinkType.UNICAST)
+    link = make_loopback_link(LinkType.UNICAST)
     heard = c_listener(link)
     node = nodes(NODES[0], Protocol.OPENHA, link)
     node.links.order_services(("db", "web"))
@@ -320,7 +300,7 @@ def test_service_order_in_packet_follows_configuration(nodes, c_listener):
 
 
 def test_busy_source_port_gives_note_and_heartbeat_is_still_sent(nodes, c_listener):
-    link = network_line(LinkType.NET)
+    link = make_loopback_link(LinkType.NET)
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as taken:
         taken.bind(("0.0.0.0", link.port))  # and not for sharing
         node = nodes(NODES[0], Protocol.OPENHA, link)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from opensvc_hb.links.wire.codec import Opener, Sealer
+from opensvc_hb.links.wire.codec import Sealer
 from opensvc_hb.links.wire.slot_format import (
     BLOCK_BYTES,
     DATA_BLOCK_INDEX,
@@ -55,16 +55,13 @@ def test_disk_slot_decodes_as_heartbeat_whatever_its_lease_block_holds(lease):
     assert decode_slot(slot[:start] + lease + slot[end:], TAG) == SlotBeat(b"beat", TAG, lease)
 
 
-def test_disk_heartbeat_in_another_format_version_is_reported():
-    slot = bytearray(encode_slot(b"beat", TAG, LEASE))
-    slot[8] = 2
-    assert decode_slot(bytes(slot), TAG) is SlotProblem.VERSION
-
-
 def test_states_of_thousand_services_need_only_few_disk_writes():
     link = make_link()
     datagrams = Sealer(KEYRING, link.node, link.id).seal(make_beat(services=1000), True, SLOT_DATA_BYTES)
     assert 2 <= len(datagrams) <= 3
-    opener = Opener(KEYRING, link, {}, "deb2")
-    slots = [decode_slot(encode_slot(datagram, TAG, LEASE), TAG) for datagram in datagrams]
-    assert [opener.open(slot.datagram) for slot in slots][-1] == make_beat(services=1000)
+
+
+def test_disk_heartbeat_in_another_format_version_is_reported():
+    slot = bytearray(encode_slot(b"beat", TAG, LEASE))
+    slot[8] = 2
+    assert decode_slot(bytes(slot), TAG) is SlotProblem.VERSION

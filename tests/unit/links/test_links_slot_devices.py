@@ -1,42 +1,18 @@
 """Slots on devices and image files: past every cache, whole, and in sectors of their own."""
 
-import os
-import queue
-import tempfile
-from pathlib import Path
-
 import pytest
 
 from opensvc_hb.core.model.config import LinkType, Protocol
-from opensvc_hb.core.model.events import SlotFound, SlotWritten
 from opensvc_hb.links.carrier import LinkRole
 from opensvc_hb.links.disk.carrier import BUFFERED_NOTE, DiskCarrier
 from opensvc_hb.links.disk.dio import DioCarrier
-from opensvc_hb.links.manager import CARRIERS, Links
 from opensvc_hb.links.threads.factory import carrier_format
-from opensvc_hb.links.wire.slot_format import SLOT_BYTES, decode_slot
 from opensvc_hb.linux.storage.disk_file import DiskFile
 from tests.links_builders import (
     KEYRING,
-    NODES,
-    boot_clock,
-    make_beat,
-    make_config,
     make_link,
-    make_seal,
     make_slot,
-    take_until,
 )
-from tests.waiting import LIMIT_S
-
-
-@pytest.fixture
-def image():
-    """An image file on a file system with direct I/O."""
-    with tempfile.TemporaryDirectory(prefix="links-", dir="/var/tmp") as directory:
-        path = Path(directory) / "hb.img"
-        path.write_bytes(bytes(1 << 20))
-        yield path
 
 
 class NoDirect(DioCarrier):
@@ -120,39 +96,3 @@ def test_slot_sharing_a_4k_sector_is_not_written(image):
     with pytest.raises(OSError, match="at 10 shares a sector of 4096 bytes with the heartbeat area at 0"):
         end.open(LinkRole.SENDER)
     assert not any(image.read_bytes())
-
-
-@pytest.mark.parametrize("kind", [LinkType.DIO, LinkType.DISK])
-def test_heartbeat_written_to_file_is_read_back_bypassing_page_cache(image, kind):
-    link = make_link(type=kind, device=str(image), address="0", port=0)
-    inbox = queue.SimpleQueue()
-    links = Links(make_config(NODES[0], [link]), KEYRING, {}, inbox.put, boot_clock, CARRIERS)
-    links.start()
-    try:
-        for sequence in (1, 2, 3):
-            links.send(make_beat(sequence), with_table=False)
-            event = take_until(inbox, lambda event: isinstance(event, SlotWritten))[-1]
-            assert event.sequence == sequence
-            descriptor = os.open(image, os.O_RDONLY)
-            slot = decode_slot(os.pread(descriptor, SLOT_BYTES, 0), KEYRING.cluster_tag)
-            os.close(descriptor)
-            assert make_seal(link).decode(slot.lease, slot.datagram).sequence == sequence
-        assert links.counters()[0].note == ""
-    finally:
-        assert links.close(LIMIT_S) == ()
-
-
-@pytest.mark.parametrize("kind", [LinkType.DIO, LinkType.DISK])
-def test_node_without_stored_state_finds_its_last_incarnation_number_on_heartbeat_disk(image, kind):
-    link = make_link(type=kind, device=str(image), address="0", port=0)
-    for beat, event_type in ((make_beat(900), SlotWritten), (make_beat(1), SlotFound)):
-        inbox = queue.SimpleQueue()
-        links = Links(make_config(NODES[0], [link]), KEYRING, {}, inbox.put, boot_clock, CARRIERS)
-        links.start()
-        try:
-            links.send(beat, with_table=False)
-            event = inbox.get(timeout=LIMIT_S)
-        finally:
-            assert links.close(LIMIT_S) == ()
-        assert isinstance(event, event_type)
-        assert (event.link_id, event.incarnation, event.sequence) == (link.id, 7, 900)

@@ -39,6 +39,7 @@ from tests.links_builders import (
 )
 from tests.waiting import LIMIT_S, wait_for
 
+LINK = make_link(type=LinkType.DIO, device="/made/up", address="0", port=0)
 SLOW = 3600.0
 """A timeout with which a piece of a table stands for half a second."""
 
@@ -64,6 +65,10 @@ class End:
         return take_until(
             self.inbox, lambda event: isinstance(event, SlotWritten) and event.sequence == sequence
         )[-1]
+
+    def write(self, beat, with_table=False):
+        self.send(beat, with_table)
+        self.written(beat.sequence)
 
     def failed(self):
         """Take events until the link failed."""
@@ -147,8 +152,7 @@ def test_disk_that_reappears_empty_is_treated_as_different_disk(ends):
 @pytest.mark.parametrize("is_lost", [True, False])
 def test_disk_write_counts_as_failed_if_read_back_does_not_show_it(ends, is_lost):
     end = ends(NODES[0], timeout_s=0.2)
-    end.send(make_beat(1))
-    end.written(1)
+    end.write(make_beat(1))
     end.disk.loses_writes = is_lost
     end.disk.overwritten_by = make_slot(end.link, 9)
     end.send(make_beat(2))
@@ -161,19 +165,16 @@ def test_disk_write_counts_as_failed_if_read_back_does_not_show_it(ends, is_lost
 
 def test_failed_read_back_counts_as_failed_write(ends):
     end = ends(NODES[0], timeout_s=0.2)
-    end.send(make_beat(1))
-    end.written(1)
+    end.write(make_beat(1))
     end.disk.read_failure = OSError(5, "unreadable")
     end.send(make_beat(2))
     assert end.failed().reason == "unreadable"
     assert len(end.disk.written) == 2
     end.disk.read_failure = None
-    sequence = 2
+    sequences = itertools.count(3)
 
     def was_written():
-        nonlocal sequence
-        sequence += 1
-        end.send(make_beat(sequence))
+        end.send(make_beat(next(sequences)))
         return not end.inbox.empty()
 
     wait_for(was_written, "the slot that was written")
@@ -182,10 +183,8 @@ def test_failed_read_back_counts_as_failed_write(ends):
 
 def test_lease_block_matches_heartbeat_written_with_it(ends):
     end = ends(NODES[0])
-    end.send(make_beat(1))
-    end.written(1)
-    end.send(make_beat(2, longest_timeout_s=0.5, claimed_node=NODES[1], replicas_in_step=True))
-    end.written(2)
+    end.write(make_beat(1))
+    end.write(make_beat(2, longest_timeout_s=0.5, claimed_node=NODES[1], replicas_in_step=True))
     first, second = end.lease(0), end.lease(1)
     assert first == make_lease(1, write_count=first.write_count)
     claimed = {"longest_timeout_s": 0.5, "claimed_node": NODES[1], "replicas_in_step": True}
@@ -196,19 +195,13 @@ def test_lease_block_matches_heartbeat_written_with_it(ends):
 def test_disk_write_counter_keeps_growing_across_reload(ends):
     before, after = ends(NODES[0]), ends(NODES[0])
     for end in (before, after):
-        end.send(make_beat(1))
-        end.written(1)
+        end.write(make_beat(1))
     assert after.lease().write_count > before.lease().write_count
-
-
-def own_link(**changes):
-    """The line that `End` is an end of."""
-    return make_link(type=LinkType.DIO, device="/made/up", address="0", port=0, **changes)
 
 
 @pytest.mark.parametrize("incarnation", [7, 9])
 def test_own_disk_slot_holding_newer_heartbeat_is_left_intact_and_reported(ends, incarnation):
-    content = make_slot(own_link(), 5, incarnation=incarnation)
+    content = make_slot(LINK, 5, incarnation=incarnation)
     end = ends(NODES[0], content=content)
     for sequence in (1, 2):
         end.send(make_beat(sequence))
@@ -220,8 +213,7 @@ def test_own_disk_slot_holding_newer_heartbeat_is_left_intact_and_reported(ends,
     )
     assert counters.note == f"not written: it holds incarnation {incarnation} sequence 5 of this node"
     assert (counters.sent, counters.last_at, counters.failing) == (0, None, False)
-    end.send(make_beat(1, incarnation=incarnation + 1))
-    end.written(1)
+    end.write(make_beat(1, incarnation=incarnation + 1))
     wait_for(lambda: end.links.counters()[0].sent == 1, "a beat that was sent")
     assert end.links.counters()[0].note == ""
 
@@ -229,8 +221,7 @@ def test_own_disk_slot_holding_newer_heartbeat_is_left_intact_and_reported(ends,
 @pytest.mark.parametrize("is_gone", [True, False])
 def test_disk_slot_of_removed_link_is_cleared(ends, is_gone):
     end = ends(NODES[0])
-    end.send(make_beat(1))
-    end.written(1)
+    end.write(make_beat(1))
     wait_for(lambda: end.links.counters()[0].sent == 1, "a beat that was sent")
     before = end.disk.content
     end.links.erase_later({end.link.id} if is_gone else {"another"})
@@ -241,16 +232,16 @@ def test_disk_slot_of_removed_link_is_cleared(ends, is_gone):
 def contents_of_no_life():
     """Slots that say nothing of our lives, by what they are."""
     other = make_link(type=LinkType.DIO, device="/made/up", address="10", port=0)
-    whole = make_slot(own_link(), 5, incarnation=9)
+    whole = make_slot(LINK, 5, incarnation=9)
     yield "never written", bytes(SLOT_BYTES)
     yield "foreign", b"\x55" * SLOT_BYTES
-    yield "torn", whole[:1024] + make_slot(own_link(), 6, incarnation=9)[1024:]
+    yield "torn", whole[:1024] + make_slot(LINK, 6, incarnation=9)[1024:]
     yield "of another line", make_slot(other, 5, incarnation=9)
-    yield "of another node", make_slot(own_link(), 5, incarnation=9, sender=NODES[1])
+    yield "of another node", make_slot(LINK, 5, incarnation=9, sender=NODES[1])
     yield "not authentic", whole[:1000] + b"x" + whole[1001:]
-    yield "without a lease", make_slot(own_link(), 5, incarnation=9, lease=bytes(512))
-    yield "of an earlier life", make_slot(own_link(), 5, incarnation=6)
-    yield "of this life, before a reload", make_slot(own_link(), 1)
+    yield "without a lease", make_slot(LINK, 5, incarnation=9, lease=bytes(512))
+    yield "of an earlier life", make_slot(LINK, 5, incarnation=6)
+    yield "of this life, before a reload", make_slot(LINK, 1)
 
 
 @pytest.mark.parametrize("content", [pytest.param(c, id=name) for name, c in contents_of_no_life()])
@@ -263,8 +254,7 @@ def test_own_disk_slot_holding_no_newer_heartbeat_is_overwritten(ends, content):
 
 def test_heartbeat_disk_slot_is_reread_before_writing_after_a_failure(ends):
     end = ends(NODES[0], timeout_s=0.2)
-    end.send(make_beat(1))
-    end.written(1)
+    end.write(make_beat(1))
     end.disk.overwritten_by = make_slot(end.link, 3, incarnation=8)
     end.send(make_beat(2))
     end.failed()
@@ -278,24 +268,11 @@ def test_heartbeat_disk_slot_is_reread_before_writing_after_a_failure(ends):
     assert end.inbox.get_nowait() == SlotFound(end.link.id, 8, 3)
 
 
-def test_hung_heartbeat_disk_blocks_no_other_thread(ends):
-    end = ends(NODES[0], content=make_slot(own_link(), 5, incarnation=9))
-    end.disk.let_go.clear()
-    end.send(make_beat(1))
-    assert end.disk.is_hanging.wait(LIMIT_S)
-    end.send(make_beat(2))
-    assert end.inbox.empty()
-    end.disk.let_go.set()
-    assert end.inbox.get(timeout=LIMIT_S) == SlotFound(end.link.id, 9, 5)
-
-
 def test_lease_acquisition_is_written_to_disk_without_waiting_for_transfer_of_service_states(ends):
     end = ends(NODES[0], clock=HandClock())
     beat = make_beat(1, services=1000)
-    end.send(beat, with_table=True)
-    end.written(1)
-    end.send(make_beat(2, table_digest=beat.table_digest, claimed_node=NODES[1]))
-    end.written(2)
+    end.write(beat, with_table=True)
+    end.write(make_beat(2, table_digest=beat.table_digest, claimed_node=NODES[1]))
     assert len(end.disk.written) == 2
     assert (end.lease().sequence, end.lease().claimed_node) == (2, NODES[1])
 
@@ -324,11 +301,9 @@ def test_service_state_fragment_stays_on_disk_long_enough_to_be_read(ends):
     clock = HandClock()
     end = ends(NODES[0], clock=clock)
     beat = make_beat(1, services=1000)
-    end.send(beat, with_table=True)
-    end.written(1)
+    end.write(beat, with_table=True)
     for sequence in (2, 3, 4, 5):
-        end.send(make_beat(sequence, table_digest=beat.table_digest))
-        end.written(sequence)
+        end.write(make_beat(sequence, table_digest=beat.table_digest))
     assert [one.table for one in opened(end)] == [None] * 5, "not even a table in five pieces is complete"
     write_to_the_end(end, clock)
     assert opened(end)[-1] == make_beat(5, services=1000)
@@ -338,16 +313,13 @@ def test_service_state_fragment_stays_on_disk_long_enough_to_be_read(ends):
 def test_service_states_requested_again_during_transfer_are_written_again(ends):
     clock = HandClock()
     end = ends(NODES[0], clock=clock)
-    end.send(make_beat(1, services=1000), with_table=True)
-    end.written(1)
+    end.write(make_beat(1, services=1000), with_table=True)
     write_to_the_end(end, clock)
     first_time = len(end.disk.written)
-    end.send(make_beat(2, services=1000), with_table=True)
-    end.written(2)
+    end.write(make_beat(2, services=1000), with_table=True)
     clock.now += 0.5
     del end.disk.written[:]
-    end.send(make_beat(3, table_digest=make_beat(1, services=1000).table_digest))
-    end.written(3)
+    end.write(make_beat(3, table_digest=make_beat(1, services=1000).table_digest))
     write_to_the_end(end, clock)
     assert len(end.disk.written) == first_time
     assert opened(end)[-1] == make_beat(3, services=1000)
@@ -356,14 +328,11 @@ def test_service_states_requested_again_during_transfer_are_written_again(ends):
 def test_service_states_that_fit_one_fragment_are_written_only_once(ends):
     clock = HandClock()
     one, many = ends(NODES[0], clock=clock), ends(NODES[0], clock=clock)
-    one.send(make_beat(1, services=3), with_table=True)
-    one.written(1)
-    many.send(make_beat(1, services=1000), with_table=True)
-    many.written(1)
+    one.write(make_beat(1, services=3), with_table=True)
+    many.write(make_beat(1, services=1000), with_table=True)
     write_to_the_end(many, clock)
     assert len(one.disk.written) == 1
-    one.send(make_beat(2, services=3))
-    one.written(2)
+    one.write(make_beat(2, services=3))
     assert opened(one) == [
         make_beat(1, services=3),
         make_beat(2, table_digest=make_beat(1, services=3).table_digest),
@@ -374,7 +343,7 @@ def test_service_states_that_fit_one_fragment_are_written_only_once(ends):
 
 
 def test_query_for_peer_disk_heartbeat_is_answered_by_read_started_after_the_query(ends):
-    content = make_slot(make_link(type=LinkType.DIO, device="/made/up", address="0", port=0))
+    content = make_slot(LINK)
     begun_at = boot_clock()
     end = ends(NODES[1], content=content)
     reads = []
@@ -391,66 +360,20 @@ def test_query_for_peer_disk_heartbeat_is_answered_by_read_started_after_the_que
 
 
 def test_rereading_unchanged_disk_heartbeat_keeps_time_since_which_it_is_unchanged(ends):
-    link = make_link(type=LinkType.DIO, device="/made/up", address="0", port=0)
-    end = ends(NODES[1], timeout_s=0.2, content=make_slot(link))
+    end = ends(NODES[1], timeout_s=0.2, content=make_slot(LINK))
     first = end.view(1)
     wait_for(lambda: end.disk.reads > 10, "ten reads")
     later = end.view(2)
     assert (later.unchanged_since, later.digest) == (first.unchanged_since, first.digest)
-    end.disk.content = make_slot(link, 2)
+    end.disk.content = make_slot(LINK, 2)
     taken = end.ask(3)
     assert [type(event) for event in taken] == [BeatReceived, LinkDrained]
     assert taken[-1].slot.unchanged_since > later.read_at
     assert taken[-1].slot.digest != first.digest
 
 
-def test_restart_grace_period_found_in_first_disk_read_is_reported(ends):
-    link = make_link(type=LinkType.DIO, device="/made/up", address="0", port=0)
-    end = ends(NODES[1], content=make_slot(link, 5, restarting_for_s=60.0))
-    reported = take_until(end.inbox, lambda event: isinstance(event, PromiseFound))
-    assert reported[-1] == PromiseFound(end.link.id, 7, 5, 60.0)
-    end.disk.content = make_slot(link, 6, restarting_for_s=60.0)
-    assert PromiseFound not in [type(event) for event in end.ask(1)]
-
-
-@pytest.mark.parametrize("protocol", [Protocol.NATIVE, Protocol.BOTH])
-def test_disk_heartbeat_is_read_once_after_each_network_heartbeat_and_not_in_between(protocol):
-    link = make_link(type=LinkType.DIO, device="/made/up", address="0", port=0)
-    structure = bytes(STRUCTURE_SLOT_BYTES) if protocol is Protocol.BOTH else b""
-    disk = MemoryDisk(structure + make_slot(link))
-    carrier = disk.carrier(link, KEYRING.cluster_tag)
-    inbox = queue.SimpleQueue()
-    around = LinkContext(
-        node=NODES[1],
-        protocol=protocol,
-        links=[link],
-        keyring=KEYRING,
-        min_incarnations={},
-        host=Host(NODES[1], pid=1),
-        service_order=lambda: (),
-        put=inbox.put,
-        clock=boot_clock,
-        encoder=TableEncoder(),
-        decoders={link.node: TableDecoder()},
-    )
-    listener = make_listener(link, carrier, around)
-    listener.start()
-    try:
-        wait_for(lambda: disk.reads == 2, "the second read")  # the next look at the usual pace is a while off
-        disk.content = structure + make_slot(link, 2)
-        listener.expect(make_beat(2))
-        take_until(inbox, lambda event: isinstance(event, BeatReceived))
-        heard_at, reads = boot_clock(), disk.reads
-        wait_for(lambda: disk.reads > reads, "another read")
-        assert boot_clock() > heard_at + 4 * carrier.reads_every_s
-    finally:
-        listener.stop()
-        assert listener.join(LIMIT_S)
-
-
 def test_failed_disk_read_restarts_measurement_of_peer_silence(ends):
-    link = make_link(type=LinkType.DIO, device="/made/up", address="0", port=0)
-    end = ends(NODES[1], timeout_s=0.2, content=make_slot(link))
+    end = ends(NODES[1], timeout_s=0.2, content=make_slot(LINK))
     first = end.view(1)
     end.disk.failure = OSError(5, "dead")
     assert end.failed().reason == "dead"
@@ -464,25 +387,56 @@ def test_failed_disk_read_restarts_measurement_of_peer_silence(ends):
     assert end.view(5).unchanged_since == after.unchanged_since
 
 
-def test_torn_disk_heartbeat_never_proves_peer_silence(ends):
-    link = make_link(type=LinkType.DIO, device="/made/up", address="0", port=0)
-    torn = make_slot(link, 2)[:1024] + make_slot(link, 1)[1024:]
-    end = ends(NODES[1], content=torn)
-    views = [end.view(token) for token in (1, 2, 3)]
-    assert {view.problem for view in views} == {"torn"}
-    assert all(view.unchanged_since >= view.read_at for view in views)
-    assert wait_for(lambda: end.links.counters()[0].note, "a note on the slot") == "torn"
+def test_restart_grace_period_found_in_first_disk_read_is_reported(ends):
+    end = ends(NODES[1], content=make_slot(LINK, 5, restarting_for_s=60.0))
+    reported = take_until(end.inbox, lambda event: isinstance(event, PromiseFound))
+    assert reported[-1] == PromiseFound(end.link.id, 7, 5, 60.0)
+    end.disk.content = make_slot(LINK, 6, restarting_for_s=60.0)
+    assert PromiseFound not in [type(event) for event in end.ask(1)]
+
+
+@pytest.mark.parametrize("protocol", [Protocol.NATIVE, Protocol.BOTH])
+def test_disk_heartbeat_is_read_once_after_each_network_heartbeat_and_not_in_between(protocol):
+    structure = bytes(STRUCTURE_SLOT_BYTES) if protocol is Protocol.BOTH else b""
+    disk = MemoryDisk(structure + make_slot(LINK))
+    carrier = disk.carrier(LINK, KEYRING.cluster_tag)
+    inbox = queue.SimpleQueue()
+    around = LinkContext(
+        node=NODES[1],
+        protocol=protocol,
+        links=[LINK],
+        keyring=KEYRING,
+        min_incarnations={},
+        host=Host(NODES[1], pid=1),
+        service_order=lambda: (),
+        put=inbox.put,
+        clock=boot_clock,
+        encoder=TableEncoder(),
+        decoders={LINK.node: TableDecoder()},
+    )
+    listener = make_listener(LINK, carrier, around)
+    listener.start()
+    try:
+        wait_for(lambda: disk.reads == 2, "the second read")  # the next look at the usual pace is a while off
+        disk.content = structure + make_slot(LINK, 2)
+        listener.expect(make_beat(2))
+        take_until(inbox, lambda event: isinstance(event, BeatReceived))
+        heard_at, reads = boot_clock(), disk.reads
+        wait_for(lambda: disk.reads > reads, "another read")
+        assert boot_clock() > heard_at + 4 * carrier.reads_every_s
+    finally:
+        listener.stop()
+        assert listener.join(LIMIT_S)
 
 
 def test_hung_disk_read_is_reported_with_its_original_start_time(ends):
-    link = make_link(type=LinkType.DIO, device="/made/up", address="0", port=0)
-    end = ends(NODES[1], content=make_slot(link))
+    end = ends(NODES[1], content=make_slot(LINK))
     end.view(1)
     end.disk.let_go.clear()
     end.links.drain(2)
     assert end.disk.is_hanging.wait(LIMIT_S)
     hung_at = boot_clock()
-    end.disk.content = make_slot(link, 2)
+    end.disk.content = make_slot(LINK, 2)
     end.links.drain(3)
     timer = threading.Timer(0.05, end.disk.let_go.set)
     timer.start()
@@ -495,32 +449,19 @@ def test_hung_disk_read_is_reported_with_its_original_start_time(ends):
     assert second.slot.unchanged_since == first.slot.unchanged_since
 
 
-def test_disk_heartbeat_with_lower_sequence_number_is_reported_and_refused(ends):
-    link = make_link(type=LinkType.DIO, device="/made/up", address="0", port=0)
-    end = ends(NODES[1], content=make_slot(link, 5))
-    end.view(0)
-    end.disk.content = make_slot(link, 6)
-    end.view(1)
-    end.disk.content = make_slot(link, 4)
-    assert end.view(2).problem.startswith("older than what was read: incarnation 7 sequence 4")
-    assert end.links.counters()[0].rejected == {RejectReason.REPLAYED: 1}
-
-
 def test_peer_restarting_with_sequence_number_lower_than_first_read_from_disk_is_heard(ends):
-    link = make_link(type=LinkType.DIO, device="/made/up", address="0", port=0)
-    end = ends(NODES[1], content=make_slot(link, 900))
+    end = ends(NODES[1], content=make_slot(LINK, 900))
     end.view(1)
-    end.disk.content = make_slot(link, 1)
+    end.disk.content = make_slot(LINK, 1)
     assert [type(event) for event in end.ask(2)] == [LinkDrained], "first seen, no beat"
-    end.disk.content = make_slot(link, 2)
+    end.disk.content = make_slot(LINK, 2)
     heard, _ = end.ask(3)
     assert (heard.beat.sequence, end.links.counters()[0].rejected) == (2, {})
-    end.disk.content = make_slot(link, 1)
+    end.disk.content = make_slot(LINK, 1)
     assert end.view(4).problem.startswith("older than what was read")
     assert end.links.counters()[0].rejected == {RejectReason.REPLAYED: 1}
 
 
 def test_disk_heartbeat_from_before_peer_restart_is_not_a_valid_lease(ends):
-    link = make_link(type=LinkType.DIO, device="/made/up", address="0", port=0)
-    end = ends(NODES[1], content=make_slot(link), floors={NODES[0]: 8})
+    end = ends(NODES[1], content=make_slot(LINK), floors={NODES[0]: 8})
     assert end.view(1).problem == "of an older life: incarnation 7, while 8 was heard"

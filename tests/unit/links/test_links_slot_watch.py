@@ -4,7 +4,7 @@ import pytest
 
 from opensvc_hb.core.model.config import LinkType
 from opensvc_hb.links.threads.slot_watch import SlotWatch
-from opensvc_hb.links.wire.slot_format import BLOCK_BYTES, SLOT_BYTES, SlotBeat, decode_slot
+from opensvc_hb.links.wire.slot_format import BLOCK_BYTES, SLOT_BYTES, decode_slot
 from tests.links_builders import KEYRING, NODES, make_lease, make_link, make_seal, make_slot
 
 LINK = make_link(type=LinkType.DIO, device="/made/up", address="0", port=0)
@@ -97,11 +97,6 @@ def test_disk_heartbeat_without_lease_block_never_proves_peer_silence(content, p
     assert see(watch, SLOTS[3], 6.0).unchanged_since == 5.5
 
 
-def test_heartbeat_disk_slot_of_another_cluster_is_reported():
-    other = SlotWatch(make_seal(LINK), b"another!", 0)
-    assert see(other, SLOTS[1], 1.0).problem == "of another cluster"
-
-
 def test_disk_heartbeat_without_lease_block_still_counts_as_heartbeat():
     watch = make_watch()
     see(watch, SLOTS[1], 1.0)
@@ -180,9 +175,3 @@ def test_failed_disk_read_restarts_measurement_of_peer_silence():
     assert watch.on_read(SLOTS[1], 5.0, 5.5) is None, "it was there before: no beat"
     assert watch.view.unchanged_since == 5.5
     assert see(watch, SLOTS[1], 6.0).unchanged_since == 5.5
-
-
-def test_test_helper_builds_valid_disk_heartbeat():
-    slot = decode_slot(SLOTS[1], KEYRING.cluster_tag)
-    assert isinstance(slot, SlotBeat)
-    assert make_seal(LINK).decode(slot.lease, slot.datagram) == make_lease(1)

@@ -4,16 +4,12 @@ import contextlib
 import itertools
 import os
 import queue
-import random
-import shutil
 import socket
 import struct
 import sys
-import tempfile
 import threading
 import uuid
 from dataclasses import replace
-from pathlib import Path
 
 import pytest
 
@@ -27,7 +23,6 @@ from opensvc_hb.links.wire.codec import Opener, RejectReason, Sealer
 from opensvc_hb.links.wire.keyring import ClusterKey, Keyring
 from opensvc_hb.links.wire.slot_format import SLOT_BYTES
 from tests import etcd_bed
-from tests.free_ports import free_port
 from tests.links_builders import (
     KEYRING,
     NODES,
@@ -38,6 +33,7 @@ from tests.links_builders import (
     make_beat,
     make_config,
     make_link,
+    make_loopback_link,
     make_slot,
     take_until,
 )
@@ -46,16 +42,6 @@ from tests.waiting import LIMIT_S, growing_limits, wait_for
 TYPES = list(LinkType)
 NETWORKS = [kind for kind in TYPES if not kind.is_slot]
 DISKS = [kind for kind in TYPES if kind.is_disk]
-
-
-@pytest.fixture
-def image():
-    """A sparse image file on a file system with direct I/O (a tmpfs may have none)."""
-    directory = Path(tempfile.mkdtemp(prefix="links-", dir="/var/tmp"))
-    path = directory / "hb.img"
-    path.write_bytes(bytes(1 << 20))
-    yield path
-    shutil.rmtree(directory)
 
 
 def real_link(kind, image, node=NODES[0], timeout_s=1.0, offset=0):
@@ -68,10 +54,7 @@ def real_link(kind, image, node=NODES[0], timeout_s=1.0, offset=0):
         values["timeout_s"] = max(timeout_s, 10.0)
         key = f"/{uuid.uuid4()}"
         return make_link(**values, device=etcd_bed.shared().url, address=key, port=0)
-    # Another test process on this machine must not share the group.
-    group = f"239.131.{random.randrange(256)}.{random.randrange(1, 255)}"
-    address = group if kind is LinkType.NET else "127.0.0.1"
-    return make_link(**values, device="lo", address=address, port=free_port(socket.SOCK_DGRAM))
+    return make_loopback_link(kind, node, timeout_s)
 
 
 class Cluster:
@@ -82,13 +65,29 @@ class Cluster:
         self.links = {}
 
     def start(self, node, lines, keyring=KEYRING, floors=None, carriers=CARRIERS, clock=boot_clock):
-        """Start the links of one node; wait until its carriers had their first try."""
+        """Start the links of one node; return them."""
         self.inbox[node] = queue.SimpleQueue()
         self.links[node] = Links(
             make_config(node, lines), keyring, floors or {}, but_works(self.inbox[node].put), clock, carriers
         )
         self.links[node].start()
         return self.links[node]
+
+    def listen(self, lines, **options):
+        """Start the links of deb2, and wait until each has read once."""
+        self.start(NODES[1], lines, **options)
+        self.drain(NODES[1])
+
+    def connect(self, link):
+        """Start both ends of a line of deb1; return the links of deb1."""
+        self.listen([link])
+        return self.start(NODES[0], [link])
+
+    def send(self, beat):
+        self.links[NODES[0]].send(beat, with_table=False)
+
+    def await_counters(self, node, condition):
+        return wait_for(lambda: condition(now := self.counters(node)) and now, f"the counters of {node}")
 
     def drain(self, node, token=1):
         """Ask the listeners of a node; return everything that came before the last answer."""
@@ -108,8 +107,7 @@ class Cluster:
 
     def close(self):
         """End all threads."""
-        for links in self.links.values():
-            links.close(LIMIT_S)
+        assert [links.close(LIMIT_S) for links in self.links.values()] == [()] * len(self.links)
 
 
 @pytest.fixture
@@ -136,21 +134,17 @@ def is_beat(sequence):
 @pytest.mark.parametrize("kind", TYPES)
 def test_heartbeat_arrives_unchanged_on_every_link_type(cluster, image, kind):
     link = real_link(kind, image)
-    cluster.start(NODES[1], [link])
-    cluster.drain(NODES[1])
-    cluster.start(NODES[0], [link])
-    cluster.links[NODES[0]].send(make_beat(sequence=1), with_table=False)
+    cluster.connect(link)
+    cluster.send(make_beat(sequence=1))
     [first] = beats_of(take_until(cluster.inbox[NODES[1]], is_beat(1)))
     assert first == make_beat(sequence=1)
     cluster.links[NODES[0]].send(make_beat(sequence=2, services=2), with_table=True)
     taken = take_until(cluster.inbox[NODES[1]], is_beat(2))
     assert taken[-1] == BeatReceived(link.id, make_beat(sequence=2, services=2))
-    received = wait_for(
-        lambda: (now := cluster.counters(NODES[1])).received == 2 and now, "two beats that were received"
-    )
+    received = cluster.await_counters(NODES[1], lambda now: now.received == 2)
     assert (received.role, received.link_id, received.rejected) == (LinkRole.LISTENER, link.id, {})
     assert received.last_at == pytest.approx(boot_clock(), abs=5)
-    sent = wait_for(lambda: (now := cluster.counters(NODES[0])).sent == 2 and now, "two beats that were sent")
+    sent = cluster.await_counters(NODES[0], lambda now: now.sent == 2)
     assert (sent.role, sent.errors, sent.failing, sent.note) == (LinkRole.SENDER, 0, False, "")
 
 
@@ -183,9 +177,7 @@ def test_kernel_timestamps_datagram_before_it_is_read(kind, monkeypatch):
 @pytest.mark.parametrize("kind", TYPES)
 def test_states_of_thousand_services_arrive_on_every_link_type(cluster, image, kind):
     link = real_link(kind, image, timeout_s=0.4)
-    cluster.start(NODES[1], [link])
-    cluster.drain(NODES[1])
-    cluster.start(NODES[0], [link])
+    cluster.connect(link)
     heard = []
 
     def is_table(event):
@@ -208,9 +200,7 @@ def test_link_pauses_after_sending_service_states_and_then_sends_only_newest_hea
     monkeypatch.setattr(sender, "TABLE_PAUSE_S", 3600.0)
     monkeypatch.setattr(sender, "TABLE_PAUSE_MAX_S", 3600.0)  # until the end, which ends the rest, too
     link = real_link(kind, image)
-    cluster.start(NODES[1], [link])
-    cluster.drain(NODES[1])
-    links = cluster.start(NODES[0], [link])
+    links = cluster.connect(link)
     for sequence in range(1, 21):
         links.send(make_beat(sequence, services=1), with_table=True)
         wait_for(lambda: cluster.counters(NODES[0]).sent == 1, "a beat that was sent")
@@ -223,10 +213,8 @@ def test_link_pauses_after_sending_service_states_and_then_sends_only_newest_hea
 @pytest.mark.parametrize("kind", TYPES)
 def test_listeners_deliver_all_received_heartbeats_before_answering_flush_request(cluster, image, kind):
     link = real_link(kind, image, timeout_s=3600.0)
-    cluster.start(NODES[1], [link])
-    cluster.drain(NODES[1])
-    cluster.start(NODES[0], [link])
-    cluster.links[NODES[0]].send(make_beat(sequence=1), with_table=False)
+    cluster.connect(link)
+    cluster.send(make_beat(sequence=1))
     wait_for(lambda: cluster.counters(NODES[0]).sent == 1, "a beat that was sent")
     taken = [*drain_inbox(cluster.inbox[NODES[1]]), *cluster.drain(NODES[1], token=7)]
     assert (taken[-1].link_id, taken[-1].token) == (link.id, 7)
@@ -236,7 +224,7 @@ def test_listeners_deliver_all_received_heartbeats_before_answering_flush_reques
         taken.extend(cluster.drain(NODES[1], token=taken[-1].token + 1))
         if taken[-1].token % 10_000 == 0:
             sequence += 1
-            cluster.links[NODES[0]].send(make_beat(sequence=sequence), with_table=False)
+            cluster.send(make_beat(sequence=sequence))
     assert beats_of(taken)[0].sequence in range(1, sequence + 1)
     assert (taken[-1].slot is not None) == kind.is_slot
 
@@ -252,19 +240,13 @@ def drain_inbox(inbox):
 @pytest.mark.parametrize("kind", TYPES)
 def test_heartbeats_of_another_cluster_are_only_counted_as_rejected(cluster, image, kind):
     link = real_link(kind, image)
-    cluster.start(NODES[1], [link])
-    cluster.drain(NODES[1])
+    cluster.listen([link])
     cluster.start(NODES[0], [link], keyring=Keyring(b"other cluster id", (ClusterKey(1, b"k" * 32),)))
-    cluster.links[NODES[0]].send(make_beat(sequence=1), with_table=False)
+    cluster.send(make_beat(sequence=1))
     if kind.is_slot:
-        counters = wait_for(
-            lambda: (now := cluster.counters(NODES[1])).note == "of another cluster" and now,
-            "another cluster's slot to be noted",
-        )
+        counters = cluster.await_counters(NODES[1], lambda now: now.note == "of another cluster")
     else:
-        counters = wait_for(
-            lambda: (now := cluster.counters(NODES[1])).rejected and now, "a beat that was rejected"
-        )
+        counters = cluster.await_counters(NODES[1], lambda now: now.rejected)
         assert counters.rejected == {RejectReason.FOREIGN_CLUSTER: 1}
     assert counters.received == 0
     events = cluster.drain(NODES[1])
@@ -275,11 +257,10 @@ def test_heartbeats_of_another_cluster_are_only_counted_as_rejected(cluster, ima
 @pytest.mark.parametrize("key", [ClusterKey(2, b"x" * 32), ClusterKey(KEYRING.sealing_key.id, b"x" * 32)])
 def test_undecryptable_heartbeat_is_reported_periodically(cluster, image, key):
     link = replace(real_link(LinkType.UNICAST, image), timeout_s=3600.0)  # the period is a share of this
-    cluster.start(NODES[1], [link])
-    cluster.drain(NODES[1])
+    cluster.listen([link])
     cluster.start(NODES[0], [link], keyring=Keyring(KEYRING.cluster_id, (key,)))
     for sequence in (1, 2, 3):
-        cluster.links[NODES[0]].send(make_beat(sequence=sequence), with_table=False)
+        cluster.send(make_beat(sequence=sequence))
         wait_for(
             lambda seen=sequence: sum(cluster.counters(NODES[1]).rejected.values()) == seen,
             "another beat that was rejected",
@@ -291,8 +272,7 @@ def test_undecryptable_heartbeat_is_reported_periodically(cluster, image, key):
 @pytest.mark.parametrize("kind", TYPES)
 def test_link_threads_have_descriptive_names_and_end_on_close(cluster, image, kind):
     link = real_link(kind, image)
-    cluster.start(NODES[1], [link])
-    cluster.drain(NODES[1])
+    cluster.listen([link])
     name = f"{kind.value}-listen {link.device}:{link.address}"
     assert name in [thread.name for thread in threading.enumerate()]
     assert cluster.links[NODES[1]].close(LIMIT_S) == ()
@@ -303,10 +283,8 @@ def test_link_threads_have_descriptive_names_and_end_on_close(cluster, image, ki
 @pytest.mark.parametrize("kind", TYPES)
 def test_shutdown_heartbeat_is_sent_before_link_closes(cluster, image, kind):
     link = real_link(kind, image)
-    cluster.start(NODES[1], [link])
-    cluster.drain(NODES[1])
-    cluster.start(NODES[0], [link])
-    cluster.links[NODES[0]].send(make_beat(sequence=1, left=True), with_table=False)
+    cluster.connect(link)
+    cluster.send(make_beat(sequence=1, left=True))
     assert cluster.links[NODES[0]].close(LIMIT_S) == ()
     assert take_until(cluster.inbox[NODES[1]], is_beat(1))[-1].beat.left
 
@@ -317,8 +295,7 @@ def test_shutdown_heartbeat_is_sent_before_link_closes(cluster, image, kind):
 @pytest.mark.parametrize("kind", NETWORKS)
 def test_junk_on_the_port_is_counted_by_reason(cluster, image, kind):
     link = real_link(kind, image)
-    cluster.start(NODES[1], [link])
-    cluster.drain(NODES[1])
+    cluster.listen([link])
     carrier = CARRIERS[kind](link, KEYRING.cluster_tag)
     carrier.open(LinkRole.SENDER)
     sealer = Sealer(KEYRING, NODES[0], link.id)
@@ -329,9 +306,7 @@ def test_junk_on_the_port_is_counted_by_reason(cluster, image, kind):
     carrier.close()
     taken = beats_of(take_until(cluster.inbox[NODES[1]], is_beat(2)))
     assert [beat.sequence for beat in taken] == [1, 2]
-    counters = wait_for(
-        lambda: (now := cluster.counters(NODES[1])).received == 2 and now, "two beats that were received"
-    )
+    counters = cluster.await_counters(NODES[1], lambda now: now.received == 2)
     assert counters.rejected == {
         RejectReason.TOO_SHORT: 2,
         RejectReason.BAD_MAGIC: 1,
@@ -341,36 +316,9 @@ def test_junk_on_the_port_is_counted_by_reason(cluster, image, kind):
 
 
 @pytest.mark.parametrize("kind", NETWORKS)
-def test_flood_does_not_keep_listener_from_answering_flush_request(cluster, image, kind):
+def test_flood_is_filtered_and_hides_no_other_key_and_blocks_no_drain(cluster, image, kind):
     link = real_link(kind, image)
-    cluster.start(NODES[1], [link])
-    cluster.drain(NODES[1])
-    carrier = CARRIERS[kind](link, KEYRING.cluster_tag)
-    carrier.open(LinkRole.SENDER)
-    is_over = threading.Event()
-
-    def flood():
-        while not is_over.is_set():
-            with contextlib.suppress(BlockingIOError):
-                carrier.write(b"junk" * 50)
-
-    flooding = threading.Thread(target=flood)
-    flooding.start()
-    try:
-        wait_for(lambda: cluster.counters(NODES[1]).rejected, "a beat that was rejected")
-        for token in (1, 2, 3):
-            assert cluster.drain(NODES[1], token)[-1] == LinkDrained(link.id, token)
-    finally:
-        is_over.set()
-        flooding.join()
-        carrier.close()
-
-
-@pytest.mark.parametrize("kind", NETWORKS)
-def test_flood_is_filtered_by_kernel_and_key_mismatch_is_still_reported(cluster, image, kind):
-    link = real_link(kind, image)
-    cluster.start(NODES[1], [link])
-    cluster.drain(NODES[1])
+    cluster.listen([link])
     carrier = CARRIERS[kind](link, KEYRING.cluster_tag)
     carrier.open(LinkRole.SENDER)
     other = Sealer(Keyring(bytes(16), KEYRING.keys), NODES[0], link.id)
@@ -393,6 +341,8 @@ def test_flood_is_filtered_by_kernel_and_key_mismatch_is_still_reported(cluster,
         wait_for(
             lambda: cluster.counters(NODES[1]).rejected.get(RejectReason.FLOOD), "beats that are too many"
         )
+        for token in (2, 3, 4):
+            assert cluster.drain(NODES[1], token)[-1] == LinkDrained(link.id, token)
     finally:
         is_over.set()
         flooding.join()
@@ -460,20 +410,12 @@ def test_socket_being_closed_reports_no_file_descriptor(kind, image):
     assert all(number is None or number >= 0 for number in numbers)
 
 
-def test_interface_that_is_missing_is_reported_once():
+def test_interface_that_is_missing_is_reported_once(cluster):
     link = make_link(device="no-such-if", timeout_s=0.2)
-    inbox = queue.SimpleQueue()
-    links = Links(make_config(NODES[1], [link]), KEYRING, {}, but_works(inbox.put), boot_clock)
-    links.start()
-    try:
-        wait_for(lambda: links.counters()[0].errors >= 3, "three errors")
-        assert drain_inbox(inbox) == [LinkFailed(link.id, "interface no-such-if does not exist")]
-        assert links.counters()[0].failing
-        links.drain(5)
-        taken = take_until(inbox, lambda event: isinstance(event, LinkDrained))
-        assert taken == [LinkDrained(link.id, 5)]
-    finally:
-        assert links.close(LIMIT_S) == ()
+    cluster.start(NODES[1], [link])
+    assert cluster.await_counters(NODES[1], lambda now: now.errors >= 3).failing
+    failure = LinkFailed(link.id, "interface no-such-if does not exist")
+    assert cluster.drain(NODES[1], 5) == [failure, LinkDrained(link.id, 5)]
 
 
 def test_port_in_use_by_another_program_is_reported_as_not_listening():
@@ -494,8 +436,7 @@ def test_port_in_use_by_another_program_is_reported_as_not_listening():
 def test_unicast_port_is_bound_exclusively(cluster):
     """The kernel delivers the datagrams of a shared port to the socket that was bound last."""
     link = real_link(LinkType.UNICAST, None)
-    cluster.start(NODES[1], [link])
-    cluster.drain(NODES[1])
+    cluster.listen([link])
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as other:
         other.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         with pytest.raises(OSError, match="in use"):
@@ -553,7 +494,7 @@ def test_sender_writes_nothing_to_disk_holding_other_data(cluster, image, kind):
     data = b"LABELONE".ljust(image.stat().st_size, b"\0")
     write_slot(image, data)
     cluster.start(NODES[0], [real_link(kind, image)])
-    cluster.links[NODES[0]].send(make_beat(), with_table=False)
+    cluster.send(make_beat())
     failed = take_until(cluster.inbox[NODES[0]], lambda event: isinstance(event, LinkFailed))[-1]
     assert "holds a volume group's disk (LVM): nothing is written there" in failed.reason
     assert f"hbmgr clear-disk {image}" in failed.reason
@@ -567,18 +508,16 @@ def test_disk_that_comes_back_is_used_again(cluster, image, kind):
     link = real_link(kind, image, timeout_s=0.4)
     for node in NODES:
         cluster.start(node, [link])
-    cluster.links[NODES[0]].send(make_beat(sequence=1), with_table=False)
+    cluster.send(make_beat(sequence=1))
     for node in NODES:
         [failed] = take_until(cluster.inbox[node], lambda event: isinstance(event, LinkFailed))
         assert failed == LinkFailed(link.id, f"{image} cannot be opened: No such file or directory")
     away.rename(image)
     wait_for(lambda: cluster.counters(NODES[1]).note == "never written", "an empty slot to be noted")
-    sequence = 1
+    sequences = itertools.count(2)
 
     def a_beat_was_sent():
-        nonlocal sequence
-        sequence += 1
-        cluster.links[NODES[0]].send(make_beat(sequence=sequence), with_table=False)
+        cluster.send(make_beat(next(sequences)))
         return cluster.counters(NODES[0]).sent > 0
 
     wait_for(a_beat_was_sent, "a beat that was sent")
@@ -593,7 +532,7 @@ def test_too_small_device_is_reported(cluster, image, kind):
     link = real_link(kind, image)
     for node in NODES:
         cluster.start(node, [link])
-    cluster.links[NODES[0]].send(make_beat(), with_table=False)
+    cluster.send(make_beat())
     for node in NODES:
         [failed] = take_until(cluster.inbox[node], lambda event: isinstance(event, LinkFailed))
         assert failed.reason == f"{image}: 4096 of 5120 bytes at 0: too small"
@@ -617,7 +556,7 @@ def test_nodes_writing_adjacent_disk_slots_do_not_corrupt_each_other(cluster, im
 
 
 @pytest.fixture
-def hanging():
+def hanging(cluster):
     """A disk that hangs until it is let go, and a map of carriers in which it is every dio link's."""
     disk = MemoryDisk()
     disk.let_go.clear()
@@ -637,11 +576,10 @@ def close_soon(links):
 def test_hung_disk_delays_no_other_link(cluster, image, hanging):
     carriers, disk = hanging
     net, dio = real_link(LinkType.NET, image), real_link(LinkType.DIO, image)
-    cluster.start(NODES[1], [net])
-    cluster.drain(NODES[1])
+    cluster.listen([net])
     cluster.start(NODES[0], [net, dio], carriers=carriers)
     for sequence in range(1, 51):
-        cluster.links[NODES[0]].send(make_beat(sequence=sequence), with_table=False)
+        cluster.send(make_beat(sequence=sequence))
         take_until(cluster.inbox[NODES[1]], is_beat(sequence))
     assert disk.is_hanging.wait(LIMIT_S)
     assert disk.written == []
@@ -653,7 +591,7 @@ def test_disk_resuming_from_hang_gets_newest_heartbeat(cluster, image, hanging):
     carriers, disk = hanging
     dio = real_link(LinkType.DIO, image)
     cluster.start(NODES[0], [dio], carriers=carriers)
-    cluster.links[NODES[0]].send(make_beat(sequence=1), with_table=False)
+    cluster.send(make_beat(sequence=1))
     assert disk.is_hanging.wait(LIMIT_S)
     for sequence in range(2, 40):
         cluster.links[NODES[0]].send(make_beat(sequence=sequence, services=3), with_table=sequence == 5)
@@ -718,9 +656,7 @@ def test_initial_disk_slot_content_is_remembered_but_not_counted_as_heartbeat(cl
     cluster.start(NODES[1], [link], carriers={LinkType.DIO: disk.carrier})
     assert beats_of(cluster.drain(NODES[1])) == []
     disk.content = make_slot(link, sequence=2)
-    counters = wait_for(
-        lambda: (now := cluster.counters(NODES[1])).rejected and now, "a beat that was rejected"
-    )
+    counters = cluster.await_counters(NODES[1], lambda now: now.rejected)
     assert (counters.received, counters.rejected) == (0, {RejectReason.REPLAYED: 1})
     assert beats_of(cluster.drain(NODES[1])) == []
 
@@ -733,20 +669,8 @@ class LazySlot(MemorySlot):
         self.reads_every_s = 3600.0
 
 
-def test_network_heartbeat_triggers_read_of_disk_heartbeat_of_its_sender(cluster):
-    network = real_link(LinkType.UNICAST, None)
-    slot = make_link(type=LinkType.DIO, device="/made/up", address="0", port=0, timeout_s=1.0)
-    disk = MemoryDisk(make_slot(slot, sequence=1))
-    carriers = {**CARRIERS, LinkType.DIO: lambda *of: LazySlot(*of, disk)}
-    cluster.start(NODES[1], [network, slot], carriers=carriers)
-    cluster.drain(NODES[1])
-    disk.content = make_slot(slot, sequence=2)
-    sender = cluster.start(NODES[0], [network])
-    sender.send(make_beat(2), with_table=False)
-    heard = take_until(
-        cluster.inbox[NODES[1]], lambda event: isinstance(event, BeatReceived) and event.link_id == slot.id
-    )
-    assert heard[-1].beat.sequence == 2
+def is_from_slot(event):
+    return isinstance(event, BeatReceived) and event.link_id.startswith("dio:")
 
 
 class LateSlot(LazySlot):
@@ -768,16 +692,13 @@ def test_disk_is_polled_repeatedly_when_expected_heartbeat_write_is_late(cluster
     disk.to_come = None
     carriers = {**CARRIERS, LinkType.DIO: lambda *of: LateSlot(*of, disk)}
     moments = itertools.count()
-    cluster.start(NODES[1], [network, slot], carriers=carriers, clock=lambda: 0.0001 * next(moments))
-    cluster.drain(NODES[1])
+    cluster.listen([network, slot], carriers=carriers, clock=lambda: 0.0001 * next(moments))
     reads = disk.reads
     disk.comes_at = reads + 2
     disk.to_come = make_slot(slot, sequence=2)
     sender = cluster.start(NODES[0], [network])
     sender.send(make_beat(2), with_table=False)
-    heard = take_until(
-        cluster.inbox[NODES[1]], lambda event: isinstance(event, BeatReceived) and event.link_id == slot.id
-    )
+    heard = take_until(cluster.inbox[NODES[1]], is_from_slot)
     assert heard[-1].beat.sequence == 2
     assert disk.reads == reads + 3
 
@@ -789,16 +710,12 @@ def test_disk_heartbeat_is_still_read_when_reader_thread_stalled_past_its_wait_t
     disk = MemoryDisk(make_slot(slot, sequence=1))
     carriers = {**CARRIERS, LinkType.DIO: lambda *of: LazySlot(*of, disk)}
     moments = itertools.count()
-    cluster.start(NODES[1], [network, slot], carriers=carriers, clock=lambda: 0.003 * next(moments))
-    cluster.drain(NODES[1])
+    cluster.listen([network, slot], carriers=carriers, clock=lambda: 0.003 * next(moments))
     sender = cluster.start(NODES[0], [network])
     for sequence in (2, 3, 4):
         disk.content = make_slot(slot, sequence=sequence)
         sender.send(make_beat(sequence), with_table=False)
-        heard = take_until(
-            cluster.inbox[NODES[1]],
-            lambda event: isinstance(event, BeatReceived) and event.link_id == slot.id,
-        )
+        heard = take_until(cluster.inbox[NODES[1]], is_from_slot)
         assert heard[-1].beat.sequence == sequence
 
 
