@@ -20,6 +20,13 @@ from opensvc_hb.links.threads.base import LinkCounters
 from tests.core_builders import NOW, make_config, make_instance, make_node
 
 
+def replies_to(request, state, inbox=None, counters=dict, reload=None, **more_sources):
+    sources = Sources(lambda: state, counters, None, None, lambda: NOW, reload, **more_sources)
+    replies = []
+    RequestHandler(inbox, sources).handle(request, PeerCredentials(1, 0, 0), replies.append)
+    return replies
+
+
 @pytest.mark.parametrize(
     ("asked", "expected"),
     [
@@ -35,24 +42,16 @@ def test_query_finds_services_by_cluster_name_or_agent_name_and_skips_unknown_na
     services = {**config.services, "svc1": replace(config.services["svc1"], svcname="agent1")}
     config = replace(config, services=services)
     state = make_node(config, [make_instance(State.STARTED, name) for name in services])
-    sources = Sources(lambda: state, None, None, None, None, None)
-    replies = []
-    RequestHandler(None, sources).handle(
-        {"request": "instances", **asked}, PeerCredentials(1, 0, 0), replies.append
-    )
-    assert replies[0]["ok"]
-    assert replies[0]["instances"].keys() == expected
+    [reply] = replies_to({"request": "instances", **asked}, state)
+    assert (reply["ok"], reply["instances"].keys()) == (True, expected)
 
 
 def test_query_for_all_instances_tells_the_copies_which_node_is_silent():
     config = make_config(services=("svc1",))
     config = replace(config, services={"svc1": replace(config.services["svc1"], copy_limit_s=600.0)})
     state = make_node(config, [make_instance(State.STARTED, "svc1")])
-    replies = []
-    RequestHandler(None, Sources(lambda: state, None, None, None, None, None)).handle(
-        {"request": "instances"}, PeerCredentials(1, 0, 0), replies.append
-    )
-    assert replies[0]["instances"]["svc1"]["nodes"] == {"deb1": "STARTED", "deb2": "UNKNOWN"}
+    [reply] = replies_to({"request": "instances"}, state)
+    assert reply["instances"]["svc1"]["nodes"] == {"deb1": "STARTED", "deb2": "UNKNOWN"}
 
 
 def test_status_reply_includes_when_service_last_ran_on_peer(tmp_path):
@@ -66,16 +65,10 @@ def test_status_reply_includes_when_service_last_ran_on_peer(tmp_path):
             file.write(encode_record(entry))
     state = make_node(make_config(), [make_instance(State.STOPPED)])
 
-    def reply_for(service):
-        replies = []
-        until = partial(last_ran_elsewhere, tmp_path / "hb.journal", "n2")
-        sources = Sources(lambda: state, None, None, None, None, None, ran_elsewhere_at=until)
-        request = {"request": "ran", "service": service}
-        RequestHandler(None, sources).handle(request, PeerCredentials(1, 0, 0), replies.append)
-        return replies[0]["elsewhere_until"]
-
-    assert reply_for("svc1") == parse_wall_s("2014-06-12T03:04:00Z")
-    assert reply_for("gone") is None
+    until = partial(last_ran_elsewhere, tmp_path / "hb.journal", "n2")
+    for service, expected in (("svc1", parse_wall_s("2014-06-12T03:04:00Z")), ("gone", None)):
+        [reply] = replies_to({"request": "ran", "service": service}, state, ran_elsewhere_at=until)
+        assert reply["elsewhere_until"] == expected
 
 
 @pytest.mark.parametrize(
@@ -87,10 +80,9 @@ def test_unfreeze_is_refused_while_peer_speaks_only_openha_protocol(age_s, force
     state = make_node(config, [make_instance(State.FROZEN_STOP)])
     theirs = next(link for link in config.links if link.node == "deb2")
     counters = {theirs.id: LinkCounters(theirs.id, LinkRole.LISTENER, openha_at=NOW - age_s)}
-    replies, inbox = [], SimpleQueue()
-    sources = Sources(lambda: state, lambda: counters, None, None, lambda: NOW, None)
+    inbox = SimpleQueue()
     request = {"request": "command", "verb": "unfreeze", "services": ["svc1"], "force": force}
-    RequestHandler(inbox, sources).handle(request, PeerCredentials(0, 0, 0), replies.append)
+    replies = replies_to(request, state, inbox, lambda: counters)
     assert inbox.empty() is is_refused
     if is_refused:
         assert replies[0]["code"] == ExitCode.REFUSED
@@ -109,10 +101,8 @@ def test_new_service_file_is_loaded_before_rejecting_unknown_service_name(is_beh
         reloads.append(is_final)
         done(SimpleNamespace(config=after))
 
-    sources = Sources(lambda: state, dict, None, None, lambda: NOW, reload, lambda: is_behind)
     request = {"request": "command", "verb": "on", "services": ["svc1", "new"]}
-    replies = []
-    RequestHandler(inbox, sources).handle(request, PeerCredentials(0, 0, 0), replies.append)
+    replies = replies_to(request, state, inbox, reload=reload, config_outdated=lambda: is_behind)
     if is_behind:
         assert batches == [["svc1", "new"]], "one turn gets the whole command"
         assert (reloads, replies) == ([False], [])
@@ -124,30 +114,26 @@ def test_new_service_file_is_loaded_before_rejecting_unknown_service_name(is_beh
 @pytest.mark.parametrize("names", [["web"], None])
 def test_command_does_not_deny_a_service_while_the_agent_has_not_listed_the_services(names):
     """Which services there are is unknown, so neither "no such service" nor "done for all" is true."""
-    state, replies = make_node(make_config(services=()), []), []
-    sources = Sources(lambda: state, dict, None, None, lambda: NOW, None, are_services_listed=lambda: False)
     request = {"request": "command", "verb": "unfreeze", "services": names}
-    RequestHandler(None, sources).handle(request, PeerCredentials(1, 0, 0), replies.append)
+    replies = replies_to(request, make_node(make_config(services=()), []), are_services_listed=lambda: False)
     assert (replies[0]["ok"], replies[0]["code"]) == (False, ExitCode.UNKNOWN)
     assert "the agent has not listed this node's services" in replies[0]["error"]
 
 
 def test_command_does_not_deny_a_new_service_if_its_reload_gets_no_list():
-    state, replies, listed = make_node(make_config(), [make_instance(State.STOPPED)]), [], [True]
+    state, listed = make_node(make_config(), [make_instance(State.STOPPED)]), [True]
 
     def reload(done, _is_final, _removed):
         listed[0] = False
         done(SimpleNamespace(config=state.config))
 
-    sources = Sources(lambda: state, dict, None, None, lambda: NOW, reload, lambda: True)
-    sources = replace(sources, are_services_listed=lambda: listed[0])
     request = {"request": "command", "verb": "on", "services": ["new"]}
-    RequestHandler(None, sources).handle(request, PeerCredentials(1, 0, 0), replies.append)
+    replies = replies_to(
+        request, state, reload=reload, config_outdated=lambda: True, are_services_listed=lambda: listed[0]
+    )
     assert [answer["code"] for answer in replies] == [ExitCode.UNKNOWN]
 
 
 def test_comparison_is_refused_if_nothing_compares():
-    replies = []
-    handler = RequestHandler(None, Sources(None, None, None, None, None, None))
-    handler.handle({"request": "compare"}, PeerCredentials(1, 0, 0), replies.append)
+    replies = replies_to({"request": "compare"}, None)
     assert [(reply["ok"], reply["code"]) for reply in replies] == [(False, ExitCode.FAILED)]

@@ -2,14 +2,13 @@
 
 import fcntl
 import os
-import signal
-import subprocess
-import sys
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from opensvc_hb import client
+from opensvc_hb.daemon.process import daemon_lock
 from opensvc_hb.daemon.process.boot_detection import (
     BootUnknownError,
     boot_identity,
@@ -19,26 +18,12 @@ from opensvc_hb.daemon.process.boot_detection import (
 )
 from opensvc_hb.daemon.process.daemon_lock import AlreadyRunning, take_lock
 from opensvc_hb.errors import HbError
-
-REPOSITORY = Path(__file__).resolve().parents[3]
+from tests.unit.child_python import run_python, unshare
 
 
 @pytest.fixture
 def path(tmp_path):
     return tmp_path / "run" / "hb.lock"
-
-
-def run_python(script, *arguments):
-    finished = subprocess.run(
-        [sys.executable, "-c", script, *map(str, arguments)],
-        cwd=REPOSITORY,
-        capture_output=True,
-        text=True,
-        timeout=60,
-        check=False,
-    )
-    assert finished.returncode == 0, finished.stderr
-    return finished.stdout
 
 
 def test_second_daemon_is_refused_with_pid_of_first(path, tmp_path):
@@ -52,23 +37,6 @@ def test_second_daemon_is_refused_with_pid_of_first(path, tmp_path):
     os.close(take_lock(path))
 
 
-def test_lock_of_killed_daemon_does_not_block_next_daemon(path):
-    script = (
-        "import signal, sys\nfrom pathlib import Path\n"
-        "from opensvc_hb.daemon.process.daemon_lock import take_lock\n"
-        "lock = take_lock(Path(sys.argv[1]))\nprint('held', flush=True)\nsignal.pause()\n"
-    )
-    with subprocess.Popen(
-        [sys.executable, "-c", script, str(path)], stdout=subprocess.PIPE, cwd=REPOSITORY
-    ) as daemon:
-        assert daemon.stdout.readline() == b"held\n"
-        with pytest.raises(AlreadyRunning) as caught:
-            take_lock(path)
-        assert caught.value.pid == daemon.pid
-        daemon.send_signal(signal.SIGKILL)
-    os.close(take_lock(path))
-
-
 def test_command_detects_daemon_lock_without_taking_it(path):
     assert not client.is_locked(str(path))
     lock = take_lock(path)
@@ -78,27 +46,14 @@ def test_command_detects_daemon_lock_without_taking_it(path):
     assert not client.is_locked(str(path))
 
 
-def test_lock_check_by_command_does_not_block_daemon_start(path):
+def test_lock_check_by_command_does_not_block_daemon_start(path, monkeypatch):
     path.parent.mkdir()
     with path.open("w") as looking:
         fcntl.flock(looking, fcntl.LOCK_SH)
-        child = subprocess.Popen(
-            [
-                sys.executable,
-                "-c",
-                "import sys\nfrom pathlib import Path\n"
-                "from opensvc_hb.daemon.process.daemon_lock import take_lock\n"
-                "print('begin', flush=True)\ntake_lock(Path(sys.argv[1]))\nprint('held', flush=True)\n",
-                str(path),
-            ],
-            stdout=subprocess.PIPE,
-            stderr=subprocess.PIPE,
-            cwd=REPOSITORY,
-        )
-        with child:
-            assert child.stdout.readline() == b"begin\n"
-            fcntl.flock(looking, fcntl.LOCK_UN)
-            assert child.stdout.readline() == b"held\n", child.stderr.read()
+        clock = SimpleNamespace(monotonic=lambda: 0.0, sleep=lambda _seconds: looking.close())
+        monkeypatch.setattr(daemon_lock, "time", clock)
+        os.close(take_lock(path))
+        assert looking.closed
 
 
 def test_uncreatable_lock_file_gives_error_with_its_path(tmp_path):
@@ -145,23 +100,10 @@ def test_daemon_restart_is_distinguished_from_node_boot(tmp_path):
     assert is_new_boot(noted, "6ef0 42")
 
 
-def test_each_pid_namespace_has_its_own_boot_identity(tmp_path):
-    wrapper = ["unshare", "--pid", "--fork", "--mount-proc"]
-    if os.geteuid() != 0:
-        wrapper += ["--user", "--map-root-user"]
-    if subprocess.run([*wrapper, "true"], capture_output=True, check=False).returncode != 0:
-        (pytest.fail if os.environ.get("CI") else pytest.skip)("this user may not make a PID namespace")
+def test_each_pid_namespace_has_its_own_boot_identity():
+    wrapper = unshare("--pid", "--fork", "--mount-proc")
     script = "from opensvc_hb.daemon.process.boot_detection import boot_identity; print(boot_identity())"
-    lives = [
-        subprocess.run(
-            [*wrapper, sys.executable, "-c", script],
-            cwd=REPOSITORY,
-            capture_output=True,
-            text=True,
-            check=True,
-        ).stdout.strip()
-        for _ in range(2)
-    ]
+    lives = [run_python(script, wrapper=wrapper).strip() for _ in range(2)]
     assert len({*lives, boot_identity()}) == 3
 
 

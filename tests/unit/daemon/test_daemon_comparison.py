@@ -88,6 +88,11 @@ def exchange(n1, n2):
         n1.turn(n2), n2.turn(n1)
 
 
+def compare(n1, n2):
+    n1.comparisons.refresh(lambda _reply: None)
+    exchange(n1, n2)
+
+
 @pytest.fixture
 def pair(tmp_path):
     """The service runs on n1, and the nodes have been compared."""
@@ -126,8 +131,7 @@ def test_core_learns_of_untried_settings_before_the_client_gets_its_answer(pair,
 def test_each_node_shows_the_remarks_of_the_standby(pair):
     n1, n2 = pair
     n2.remarks = [("db", "on n2, /srv/db was renamed")]
-    n1.comparisons.refresh(lambda _reply: None)
-    exchange(n1, n2)
+    compare(n1, n2)
     assert [node.comparisons.evidence(node.state).remarks for node in pair] == [n2.remarks, n2.remarks]
 
 
@@ -177,8 +181,7 @@ def test_peer_that_sends_no_comparison_data_is_reported_as_unknown(pair):
 def test_failed_node_setup_comparison_gives_unknown_result(pair):
     n1, n2 = pair
     n2.comparisons._run_round = lambda reply: reply(None)
-    n1.comparisons.refresh(lambda _reply: None)
-    exchange(n1, n2)
+    compare(n1, n2)
     assert list(n1.findings) == list(n2.findings) == ["unknown"]
 
 
@@ -188,8 +191,7 @@ def test_round_without_a_result_is_logged_once_until_a_round_succeeds(pair, capl
     def warnings_after_round(run_round):
         caplog.clear()
         n1.comparisons._run_round = run_round
-        n1.comparisons.refresh(lambda _reply: None)
-        exchange(n1, n2)
+        compare(n1, n2)
         return [record.args[0] for record in caplog.records]
 
     assert warnings_after_round(lambda reply: reply(None)) == ["the description of db"]
@@ -208,15 +210,13 @@ def test_setup_of_single_node_service_is_not_compared_with_other_nodes(tmp_path)
 def test_check_of_one_node_becomes_evidence_on_both(pair):
     n1, n2 = pair
     n2.problems = [{"severity": "error", "subject": "fs#1.dev", "facts": {"reason": "no disk"}, "fix": ""}]
-    n1.comparisons.refresh(lambda _reply: None)
-    exchange(n1, n2)
+    compare(n1, n2)
     evidence = n1.comparisons.evidence(n1.state)
     assert evidence == n2.comparisons.evidence(n2.state)
     assert [finding.id for finding in evidence.checked["n2", "db"]] == ["cannot-start"]
     assert n1.findings == {"errors": [("db", "n2", "a start on n2 would fail: no disk")]}
     n2.comparisons._run_round = lambda reply: reply(None)
-    n1.comparisons.refresh(lambda _reply: None)
-    exchange(n1, n2)
+    compare(n1, n2)
     evidence = n1.comparisons.evidence(n1.state)
     assert ("n2", "db") not in {*evidence.checked, *evidence.compared}
 
@@ -266,8 +266,7 @@ def test_start_errors_follow_the_own_check(pair):
     missing = {"db": "fs#1.user: no user: useradd db"}
     for severity, expected in (("error", missing), ("error", missing), ("unknown", {})):
         n2.problems = [{**problem, "severity": severity}]
-        n1.comparisons.refresh(lambda _reply: None)
-        exchange(n1, n2)
+        compare(n1, n2)
         assert n2.comparisons.start_errors == expected
         assert n1.comparisons.start_errors == {}
     assert changes == [["db"], ["db"]]
@@ -280,8 +279,7 @@ def test_error_of_a_service_that_has_lost_its_lease_does_not_send_it_to_another_
     ]
     for is_expired in (False, True):
         n1.state.lease.is_expired = is_expired
-        n1.comparisons.refresh(lambda _reply: None)
-        exchange(n1, n2)
+        compare(n1, n2)
         assert list(n1.comparisons.start_errors) == ([] if is_expired else ["db"])
 
 
@@ -291,16 +289,14 @@ def test_data_on_a_node_that_is_down_are_still_reported(pair):
         ["db", "data that will not move to another node: /home/alice"],
         ["db", "a process is not declared"],
     ]
-    n1.comparisons.refresh(lambda _reply: None)
-    exchange(n1, n2)
+    compare(n1, n2)
     n2.peer.liveness = Liveness.LEFT
     n2.turn(n1)
     (finding,) = n2.comparisons.evidence(n2.state).checked["n1", "db"]
     assert finding.cause == "the last report of n1 named data that will not move to another node: /home/alice"
     n2.peer.liveness = Liveness.ALIVE
     n1.observed = []
-    n1.comparisons.refresh(lambda _reply: None)
-    exchange(n1, n2)
+    compare(n1, n2)
     assert not n2.comparisons.evidence(n2.state).checked["n1", "db"]
 
 
@@ -317,8 +313,7 @@ def test_known_difference_stays_at_each_moment_after_a_move(pair, first):
     n1.kind = "warnings"
     n2.kind = "warnings"
     n2.uid = "802"
-    n1.comparisons.refresh(lambda _reply: None)
-    exchange(n1, n2)
+    compare(n1, n2)
     move_to_n2(n1, n2)
     (inherited,) = n1.comparisons.evidence(n1.state).compared["n1", "db"]
     assert (inherited.variant, inherited.facts["peer"], inherited.fix) == ("after-move", "n2", None)
@@ -329,8 +324,7 @@ def test_known_difference_stays_at_each_moment_after_a_move(pair, first):
             assert [finding.id for finding in findings] == ["node-unlike"]
         pair[number % 2].turn(pair[1 - number % 2])
     n1.uid = "802"
-    n1.comparisons.refresh(lambda _reply: None)
-    exchange(n1, n2)
+    compare(n1, n2)
     assert n2.comparisons.evidence(n2.state).compared["n1", "db"] == []
 
 

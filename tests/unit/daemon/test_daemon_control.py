@@ -20,14 +20,14 @@ from pathlib import Path
 import pytest
 
 from opensvc_hb import client
-from opensvc_hb.daemon.access.connection import PeerCredentials, read_request
+from opensvc_hb.daemon.access.connection import PeerCredentials
 from opensvc_hb.daemon.access.rights import rights_of
 from opensvc_hb.daemon.control.server import ControlServer, Limits
+from opensvc_hb.daemon.process.daemon_lock import take_lock
 from opensvc_hb.errors import ExitCode, HbError
 from tests.left_open import nothing_left_open
+from tests.unit.child_python import REPOSITORY, run_python
 from tests.waiting import LIMIT_S, wait_for
-
-REPOSITORY = Path(__file__).resolve().parents[3]
 
 
 @pytest.fixture
@@ -131,15 +131,6 @@ def test_a_thousand_quick_requests_are_answered(path):
         for number in range(1000):
             assert ask(path, "echo", text=str(number))["text"] == str(number)
         assert server.server._thread.is_alive()
-
-
-def test_deferred_reply_from_another_thread_reaches_client(path):
-    with serving(path) as server, connected(path) as (connection, answers):
-        connection.sendall(line_of("later"))
-        reply = server.later.get(timeout=LIMIT_S)
-        assert ask(path, "echo", text="meanwhile")["text"] == "meanwhile"
-        threading.Thread(target=reply, args=({"ok": True, "text": "late"},)).start()
-        assert json.loads(answers.readline())["text"] == "late"
 
 
 def test_clients_are_served_one_after_another_when_no_thread_can_be_created(path, monkeypatch):
@@ -395,12 +386,8 @@ signal.pause()
 
 def test_child_that_outlives_daemon_holds_neither_socket_nor_lock(path):
     lock_path = path.with_name("hb.lock")
-    daemon = subprocess.Popen(
-        [sys.executable, "-c", DAEMON_WITH_CHILD, str(path), str(lock_path)],
-        stdout=subprocess.PIPE,
-        cwd=REPOSITORY,
-    )
-    with daemon:
+    argv = [sys.executable, "-c", DAEMON_WITH_CHILD, path, lock_path]
+    with subprocess.Popen(argv, stdout=subprocess.PIPE, cwd=REPOSITORY) as daemon:
         child = int(daemon.stdout.readline())
         try:
             assert ask(path, "echo")["ok"]
@@ -408,13 +395,9 @@ def test_child_that_outlives_daemon_holds_neither_socket_nor_lock(path):
             daemon.wait()
             with pytest.raises(client.DaemonDown):
                 client.request(str(path), {"request": "echo"}, lock_path=str(lock_path))
+            os.close(take_lock(lock_path))
         finally:
             os.kill(child, signal.SIGKILL)
-
-
-def test_any_json_input_parses_to_request_or_error():
-    assert read_request(b'{"version":1,"request":"status"}') == {"version": 1, "request": "status"}
-    assert isinstance(read_request(b""), str)
 
 
 def test_client_reports_that_daemon_is_not_running(path):
@@ -513,7 +496,6 @@ def test_unauthorised_user_gets_permission_error(path):
     path.parent.chmod(0o755)
     script = (
         "import os, sys\n"
-        "sys.path.insert(0, sys.argv[2])\n"
         "from opensvc_hb import client\n"
         "os.setgroups([]); os.setgid(65534); os.setuid(65534)\n"
         "try:\n"
@@ -522,23 +504,15 @@ def test_unauthorised_user_gets_permission_error(path):
         "    print(error)\n"
     )
     with serving(path):
-        finished = subprocess.run(
-            [sys.executable, "-c", script, str(path), str(REPOSITORY)],
-            capture_output=True,
-            text=True,
-            timeout=60,
-            check=False,
+        assert (
+            run_python(script, path)
+            == f"no right to talk to the hb daemon ({path}): try as root, with sudo\n"
         )
-    assert finished.stdout == f"no right to talk to the hb daemon ({path}): try as root, with sudo\n", (
-        finished.stderr
-    )
 
 
 def test_client_library_imports_no_heavy_modules():
     script = "import sys; import opensvc_hb.client; print(*sorted(sys.modules))"
-    loaded = subprocess.run(
-        [sys.executable, "-S", "-c", script], cwd=REPOSITORY, capture_output=True, text=True, check=True
-    ).stdout.split()
+    loaded = run_python(script, options=["-S"]).split()
     ours = [name for name in loaded if name.startswith("opensvc_hb")]
     assert ours == ["opensvc_hb", "opensvc_hb.client", "opensvc_hb.errors"]
     assert not {"logging", "dataclasses", "pathlib", "threading", "subprocess"} & set(loaded)

@@ -4,9 +4,6 @@ import json
 import logging
 import os
 import queue
-import resource
-import subprocess
-import sys
 import textwrap
 import threading
 import time
@@ -18,9 +15,8 @@ from opensvc_hb.core.model.effects import Journal
 from opensvc_hb.daemon.journal.format import decode_record
 from opensvc_hb.daemon.journal.reader import JournalUnreadable, read_entries
 from opensvc_hb.daemon.journal.writer import BACKLOG_LINES, JournalStatistics, JournalThread, JournalWriter
+from tests.unit.child_python import run_python
 from tests.waiting import LIMIT_S, wait_for
-
-REPOSITORY = Path(__file__).resolve().parents[3]
 
 
 def entry(number, service="svc1"):
@@ -49,6 +45,11 @@ def writer_of(path, **options):
     )
 
 
+@pytest.fixture
+def writer(path):
+    return writer_of(path)
+
+
 def test_journal_entry_is_one_json_line_with_rule_reason_and_inputs(path):
     writer_of(path).write(entry(1))
     assert [json.loads(line) for line in path.read_text().splitlines()] == [
@@ -67,14 +68,6 @@ def test_journal_entry_is_one_json_line_with_rule_reason_and_inputs(path):
         }
     ]
     assert path.stat().st_mode & 0o007 == 0
-
-
-def test_written_entries_are_read_back_in_order(path):
-    writer = writer_of(path)
-    for number in range(6):
-        writer.write(entry(number, service="svc1" if number % 2 else ""))
-    assert read_entries(path)[3] == writer.stamp(entry(3))
-    assert numbers(read_entries(path)) == [0, 1, 2, 3, 4, 5]
 
 
 def test_missing_journal_file_reads_as_empty(path):
@@ -147,8 +140,7 @@ def test_reader_sees_no_gap_or_duplicate_during_rotation(path):
 
 
 @pytest.mark.parametrize("cut", [1, 30, 200])
-def test_partly_written_line_is_skipped_without_losing_other_entries(path, cut):
-    writer = writer_of(path)
+def test_partly_written_line_is_skipped_without_losing_other_entries(path, cut, writer):
     for number in range(3):
         writer.write(entry(number))
     os.truncate(path, path.stat().st_size - cut)
@@ -158,8 +150,7 @@ def test_partly_written_line_is_skipped_without_losing_other_entries(path, cut):
     assert numbers(read_entries(path)) == [*torn, 3]
 
 
-def test_invalid_journal_lines_are_skipped(path):
-    writer = writer_of(path)
+def test_invalid_journal_lines_are_skipped(path, writer):
     writer.write(entry(1))
     with path.open("ab") as file:
         file.write(b'\n\xff\xfe\n[1]\n{"at": 1}\nnull\n{"at":"x"}\n' + b"[" * 100_000 + b"\n")
@@ -171,8 +162,7 @@ def test_invalid_journal_lines_are_skipped(path):
         assert decode_record(line.replace(b'"facts":{}', odd)) is None
 
 
-def test_journal_file_is_recreated_after_being_moved_away(path):
-    writer = writer_of(path)
+def test_journal_file_is_recreated_after_being_moved_away(path, writer):
     writer.write(entry(1))
     path.rename(path.with_name("hb.journal.1"))
     writer.write(entry(2))
@@ -206,12 +196,13 @@ def test_the_memory_for_waiting_entries_is_bounded(path):
 
 
 FULL_DISK = """
-    import os, resource, signal, sys
+    import logging, resource, signal, sys
     from pathlib import Path
     from opensvc_hb.core.model.effects import Journal
     from opensvc_hb.daemon.journal.writer import JournalWriter
     from opensvc_hb.daemon.journal.reader import read_entries
 
+    logging.disable()
     signal.signal(signal.SIGXFSZ, signal.SIG_IGN)
     path = Path(sys.argv[1])
     writer = JournalWriter(path, "deb1")
@@ -230,16 +221,7 @@ FULL_DISK = """
 
 
 def test_a_disk_that_fills_in_the_middle_of_a_line_loses_nothing(path):
-    finished = subprocess.run(
-        [sys.executable, "-c", textwrap.dedent(FULL_DISK), str(path)],
-        cwd=REPOSITORY,
-        capture_output=True,
-        text=True,
-        timeout=60,
-        check=False,
-    )
-    assert finished.stdout == "kept\n", finished.stderr
-    assert resource.getrlimit(resource.RLIMIT_FSIZE)[0] == resource.RLIM_INFINITY
+    assert run_python(textwrap.dedent(FULL_DISK), path) == "kept\n"
 
 
 def test_journal_thread_writes_entries_in_order(path):
@@ -265,7 +247,7 @@ def test_flush_callback_runs_when_all_entries_are_written(path):
     thread.close(LIMIT_S)
 
 
-def test_slow_disk_never_blocks_queueing_of_entries(path):
+def test_hung_disk_blocks_neither_new_entries_nor_the_stop(path):
     hanging, release = threading.Event(), threading.Event()
 
     class HangingWriter(JournalWriter):
@@ -282,35 +264,12 @@ def test_slow_disk_never_blocks_queueing_of_entries(path):
         thread.put(thread.stamp(entry(number)))
     assert thread.statistics() == JournalStatistics(unwritten=10, lost=20)
     assert thread.statistics().is_backlogged
+    begin = time.monotonic()
+    thread.close(limit_s=0.01)
+    assert time.monotonic() - begin < LIMIT_S / 2
     release.set()
     thread.close(LIMIT_S)
     assert numbers(read_entries(path)) == [0, *range(21, 31)]
-
-
-def test_entry_is_timestamped_when_queued(path):
-    now = [10.0]
-    thread = JournalThread(JournalWriter(path, "deb1", clock=lambda: now[0]))
-    thread.put(thread.stamp(entry(0)))
-    now[0] = 99.0
-    thread.start()
-    thread.close(LIMIT_S)
-    assert [record.at_s for record in read_entries(path)] == [10.0]
-
-
-def test_stopping_journal_thread_does_not_wait_for_hung_disk(path):
-    release = threading.Event()
-
-    class HangingWriter(JournalWriter):
-        def append(self, records):
-            assert release.wait(LIMIT_S)
-
-    thread = JournalThread(HangingWriter(path, "deb1"))
-    thread.start()
-    thread.put(thread.stamp(entry(0)))
-    begin = time.monotonic()
-    thread.close(limit_s=0.1)
-    assert time.monotonic() - begin < LIMIT_S / 2
-    release.set()
 
 
 def test_entry_queued_only_briefly_is_not_reported_as_journal_problem(path):

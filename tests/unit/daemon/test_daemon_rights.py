@@ -1,9 +1,8 @@
 """Ordinary users at the control socket: who may connect, read or act, and under which name."""
 
+import contextlib
 import os
 import shutil
-import subprocess
-import sys
 import tempfile
 from pathlib import Path
 from queue import SimpleQueue
@@ -26,8 +25,8 @@ from opensvc_hb.daemon.control.server import ControlServer
 from opensvc_hb.daemon.journal.writer import JournalWriter
 from opensvc_hb.errors import ExitCode, WrongInvocation
 from tests.core_builders import NOW, make_config, make_instance, make_node
+from tests.unit.child_python import run_python
 
-REPOSITORY = Path(__file__).resolve().parents[3]
 LOOKS, ACTS, OTHER = 54321, 54322, 54323
 """Groups that nobody has; the kernel asks for numbers alone."""
 ROOT = PeerCredentials(1, 0, 0)
@@ -35,12 +34,11 @@ as_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can become som
 
 AS_SOMEBODY = """
 import os, sys
-sys.path.insert(0, sys.argv[1])
 from opensvc_hb import client
-os.setgroups([int(sys.argv[3])]); os.setgid(65534); os.setuid(65534)
+os.setgroups([int(sys.argv[2])]); os.setgid(65534); os.setuid(65534)
 for request in (dict(request="instances"), dict(request="command", verb="off", wait=False)):
     try:
-        print(client.request(sys.argv[2], request).get("code", 0))
+        print(client.request(sys.argv[1], request).get("code", 0))
     except client.DaemonForbidden:
         print("kept out")
 """
@@ -94,19 +92,9 @@ def test_read_group_may_only_query_and_admin_group_may_also_give_commands(folder
         if not inbox.empty():
             reply({"ok": False, "code": 8})
 
-    server = ControlServer(path, handle, rights)
-    server.start()
-    try:
-        finished = subprocess.run(
-            [sys.executable, "-c", AS_SOMEBODY, str(REPOSITORY), str(path), str(group)],
-            capture_output=True,
-            text=True,
-            timeout=60,
-            check=False,
-        )
-    finally:
-        server.close()
-    assert finished.stdout.splitlines() == met, finished.stderr
+    with contextlib.closing(ControlServer(path, handle, rights)) as server:
+        server.start()
+        assert run_python(AS_SOMEBODY, path, group).splitlines() == met
 
 
 @as_root

@@ -142,17 +142,11 @@ def test_all_errors_are_reported_together_with_file_line_and_keyword(tmp_path):
     assert len(lines) == 4
 
 
-def test_ini_syntax_error_is_reported_with_line(tmp_path):
-    (tmp_path / "hb.conf").write_text("[hb]\nthis is nothing\n")
-    with pytest.raises(ConfigurationErrors, match=r"hb\.conf:2: 'this is nothing' is neither"):
-        read_settings(tmp_path)
-
-
 def test_ini_syntax_error_does_not_hide_errors_in_other_files(tmp_path):
     (tmp_path / "hb.conf").write_text("[hb]\nthis is nothing\nnor this\n")
     (tmp_path / "conf.d").mkdir()
     (tmp_path / "conf.d" / "site.conf").write_text("[hb]\nheal = maybe\n")
-    with pytest.raises(ConfigurationErrors) as refused:
+    with pytest.raises(ConfigurationErrors, match=r"hb\.conf:2: 'this is nothing' is neither") as refused:
         read_settings(tmp_path)
     assert [(error.path, error.line) for error in refused.value.errors] == [
         (str(tmp_path / "hb.conf"), 2),

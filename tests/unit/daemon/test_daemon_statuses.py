@@ -258,7 +258,9 @@ class Bench:
 
 @pytest.fixture
 def bench():
-    return Bench()
+    made = Bench()
+    made.statuses.set_services(services("svc1"))
+    return made
 
 
 def services(*svcnames):
@@ -266,7 +268,6 @@ def services(*svcnames):
 
 
 def test_unreadable_status_is_reported_as_unknown(bench):
-    bench.statuses.set_services(services("svc1"))
     bench.next_question("svc1")(StatusEvaluated("svc1", "{}"))
     assert bench.next_report() == ("hb-svc1", Avail.UNKNOWN)
     assert bench.statuses.common_error.startswith("its status cannot be read: ")
@@ -288,7 +289,6 @@ def test_failure_dates_from_the_first_crash_since_the_previous_check(bench):
         bench.statuses.step()
         return bench.reports.pop().previous_at
 
-    bench.statuses.set_services(services("svc1"))
     assert check_after(0.0) is None
     bench.statuses.note_crash("svc1", 1007.5)
     bench.statuses.note_crash("svc1", 1007.9)
@@ -297,7 +297,6 @@ def test_failure_dates_from_the_first_crash_since_the_previous_check(bench):
 
 def test_only_a_check_that_was_asked_for_is_urgent(bench):
     """At a low priority, the check after a crash takes seconds on a busy node."""
-    bench.statuses.set_services(services("svc1"))
     bench.next_question("svc1")(evaluated("svc1", UP))
     assert not bench.was_urgent
     bench.statuses.probe_next("svc1")
@@ -306,7 +305,6 @@ def test_only_a_check_that_was_asked_for_is_urgent(bench):
 
 
 def test_check_that_was_asked_for_overtakes_a_periodic_one_whose_result_is_ignored(bench):
-    bench.statuses.set_services(services("svc1"))
     periodic = bench.next_question("svc1")
     bench.statuses.probe_next("svc1", invalidate=False)
     bench.next_question("svc1")(evaluated("svc1", DOWN))
@@ -328,7 +326,6 @@ def test_checks_that_were_asked_for_wait_only_for_each_other():
 
 
 def test_evaluated_status_is_reported_and_cached_with_its_age(bench):
-    bench.statuses.set_services(services("svc1"))
     callback = bench.next_question("svc1")
     assert bench.statuses.latest() == {}
     bench.now_s += 4.0
@@ -342,7 +339,6 @@ def test_evaluated_status_is_reported_and_cached_with_its_age(bench):
 
 def test_resource_warning_raises_alarm(bench):
     status = DOWN.with_resources([DOWN.resources[0].with_danger("/etc/fstab:3 mounts it")])
-    bench.statuses.set_services(services("svc1"))
     bench.next_question("svc1")(evaluated("svc1", status))
     bench.next_report()
     assert [(it.id, it.cause, it.command, it.service, it.subject) for it in bench.statuses.alarms()] == [
@@ -351,7 +347,6 @@ def test_resource_warning_raises_alarm(bench):
 
 
 def test_unchanged_status_is_reported_again_with_new_timestamp(bench):
-    bench.statuses.set_services(services("svc1"))
     for began_at in (1000.0, 1060.0):
         bench.next_question("svc1")(evaluated("svc1", UP))
         assert bench.next_report() == ("hb-svc1", Avail.UP)
@@ -365,7 +360,6 @@ def test_unchanged_status_is_reported_again_with_new_timestamp(bench):
 
 def test_failed_evaluation_reports_unknown_and_keeps_last_cached_status(bench, caplog):
     caplog.set_level(logging.INFO)
-    bench.statuses.set_services(services("svc1"))
     bench.next_question("svc1")(evaluated("svc1", UP))
     assert bench.next_report() == ("hb-svc1", Avail.UP)
     for answer, avail in [
@@ -421,7 +415,6 @@ def test_service_that_got_no_result_from_group_probe_is_probed_alone(bench, capl
 
 
 def test_step_asks_to_be_called_again_when_the_next_probe_is_due(bench):
-    bench.statuses.set_services(services("svc1"))
     for _ in range(3):
         bench.next_question("svc1")(evaluated("svc1", UP))
         wait_s = bench.statuses.step()

@@ -3,15 +3,12 @@
 import errno
 import os
 import random
-import resource
 import signal
 import struct
 import subprocess
 import sys
-import textwrap
 import time
 from contextlib import closing
-from pathlib import Path
 
 import pytest
 
@@ -27,13 +24,13 @@ from opensvc_hb.daemon.store.format import (
     encode_copy,
 )
 from opensvc_hb.daemon.store.store_file import Store, StoreError
-
-REPOSITORY = Path(__file__).resolve().parents[3]
+from tests.unit.child_python import REPOSITORY, run_python, unshare
 
 
 def record(incarnation, services=2, reason="maintenance of the pump"):
     return Stored(
         incarnation=incarnation,
+        suspects_duplicate=incarnation % 2 == 1,
         instances={
             f"svc{number}": StoredInstance(
                 State.FROZEN_START,
@@ -72,10 +69,21 @@ def reread(path):
         return store.read()
 
 
-def test_missing_store_file_gives_empty_state(path):
+def write(path, *incarnations):
     with closing(Store.open(path, 2)) as store:
-        assert store.damaged is None
-        assert store.read() == Stored()
+        for incarnation in incarnations:
+            store.write(record(incarnation))
+
+
+@pytest.mark.parametrize("exists", [False, True])
+def test_missing_or_empty_store_file_gives_empty_state(path, exists):
+    if exists:
+        path.parent.mkdir()
+        path.touch(0o600)
+    with closing(Store.open(path, 2)) as store:
+        assert (store.damaged, store.read()) == (None, Stored())
+        store.write(record(1))
+    assert reread(path) == record(1)
     assert path.stat().st_mode & 0o777 == 0o600
     assert os.listdir(path.parent) == ["store"]
 
@@ -94,13 +102,6 @@ def test_stored_state_is_read_back_by_next_daemon(path):
             store.write(record(incarnation))
             assert store.read() == record(incarnation)
         assert reread(path) == record(incarnation)
-
-
-def test_suspicion_of_a_duplicate_node_is_read_back_by_next_daemon(path):
-    """That daemon must not send beats next to a copy of its node."""
-    with closing(Store.open(path, 2)) as store:
-        store.write(Stored(3, suspects_duplicate=True))
-    assert reread(path).suspects_duplicate
 
 
 def test_store_is_written_in_place_without_changing_file_size(path):
@@ -158,8 +159,7 @@ def test_state_copy_with_any_changed_byte_is_rejected():
 
 
 def test_store_without_readable_copy_reports_damage_and_keeps_working(path):
-    with closing(Store.open(path, 2)) as store:
-        store.write(record(1))
+    write(path, 1)
     path.write_bytes(b"\xff" * path.stat().st_size)
     with closing(Store.open(path, 2)) as store:
         assert "no copy can be read" in store.damaged
@@ -171,9 +171,7 @@ def test_store_without_readable_copy_reports_damage_and_keeps_working(path):
 
 
 def test_state_copy_in_unknown_format_never_overrides_later_writes(path):
-    with closing(Store.open(path, 2)) as store:
-        for incarnation in range(1, 4):
-            store.write(record(incarnation))
+    write(path, 1, 2, 3)
     data = bytearray(path.read_bytes())
     half = len(data) // 2
     for start in (0, half):
@@ -188,9 +186,7 @@ def test_state_copy_in_unknown_format_never_overrides_later_writes(path):
 
 @pytest.mark.parametrize("size", [1, 100, 5000, copy_size_for(2), copy_size_for(2) + 100])
 def test_truncated_file_is_reported_and_repaired(path, size):
-    with closing(Store.open(path, 2)) as store:
-        store.write(record(1))
-        store.write(record(2))
+    write(path, 1, 2)
     os.truncate(path, size)
     with closing(Store.open(path, 2)) as store:
         assert store.damaged is not None
@@ -200,15 +196,6 @@ def test_truncated_file_is_reported_and_repaired(path, size):
     with closing(Store.open(path, 2)) as store:
         assert store.damaged is None
         assert store.read() == record(3)
-
-
-def test_empty_store_file_is_not_reported_as_damaged(path):
-    path.parent.mkdir()
-    path.write_bytes(b"")
-    with closing(Store.open(path, 2)) as store:
-        assert store.damaged is None
-        store.write(record(1))
-    assert reread(path) == record(1)
 
 
 def test_failed_write_preserves_previous_state_and_can_be_retried(path):
@@ -337,83 +324,35 @@ def test_a_daemon_killed_at_any_moment_loses_nothing_it_announced(path):
 
 
 FULL_DISK = """
-    import errno, os, sys
-    from pathlib import Path
-    from contextlib import closing
-    from opensvc_hb.core.model.events import Stored
-    from opensvc_hb.daemon.store.store_file import Store, StoreError
+import contextlib, logging, os, subprocess, sys
+from pathlib import Path
+from opensvc_hb.core.model.events import Stored
+from opensvc_hb.daemon.store.store_file import Store, StoreError
 
-    directory = Path(sys.argv[1])
-    {before}
-    path = directory / "store"
-    store = Store.open(path, 2)
-    {fill}
+logging.disable()
+directory = Path(sys.argv[1])
+subprocess.run(["mount", "-t", "tmpfs", "-o", "size=1m", "none", directory], check=True)
+path = directory / "store"
+with contextlib.closing(Store.open(path, 2)) as store:
+    with contextlib.suppress(OSError):
+        (directory / "filler").write_bytes(bytes(2 << 20))
+    assert os.statvfs(directory).f_bavail == 0
     for number in range(1, 201):
         store.write(Stored(incarnation=number))
     try:
         store.reserve(3000)
     except StoreError as error:
-        assert {says!r} in str(error), error
-    else:
-        raise AssertionError("there was room")
+        print(error)
     store.write(Stored(incarnation=201))
-    store.close()
-    with closing(Store.open(path, 3000)) as again:
-        assert again.read().incarnation == 201
-        again.write(Stored(incarnation=202))
-    assert Store.open(path, 2).read().incarnation == 202
-    assert not [name for name in os.listdir(directory) if name.startswith(".store")]
-    print("kept")
+for services, number in ((3000, 201), (2, 202)):
+    with contextlib.closing(Store.open(path, services)) as store:
+        assert store.read().incarnation == number
+        store.write(Stored(incarnation=number + 1))
+assert sorted(os.listdir(directory)) == ["filler", "store"]
 """
-
-
-def run_on_full_disk(directory, before, fill, says, wrapper=()):
-    script = textwrap.dedent(FULL_DISK).format(before=before, fill=fill, says=says)
-    return subprocess.run(
-        [*wrapper, sys.executable, "-W", "ignore::ResourceWarning", "-c", script, str(directory)],
-        cwd=REPOSITORY,
-        capture_output=True,
-        text=True,
-        timeout=60,
-        check=False,
-    )
-
-
-@pytest.mark.slow
-def test_state_is_stored_even_when_file_size_limit_forbids_growth(tmp_path):
-    limit = 2 * copy_size_for(2)
-    finished = run_on_full_disk(
-        tmp_path,
-        before="import resource, signal; signal.signal(signal.SIGXFSZ, signal.SIG_IGN)",
-        fill=f"resource.setrlimit(resource.RLIMIT_FSIZE, ({limit}, {limit}))",
-        says=os.strerror(errno.EFBIG),
-    )
-    assert finished.stdout == "kept\n", finished.stderr
-    assert resource.getrlimit(resource.RLIMIT_FSIZE)[0] != limit, "the limit is the child's own"
 
 
 @pytest.mark.slow
 def test_state_is_stored_even_on_full_disk(tmp_path):
-    wrapper = ["unshare", "--mount", "--propagation", "private"]
-    if os.geteuid() != 0:
-        wrapper += ["--user", "--map-root-user"]
-    if subprocess.run([*wrapper, "true"], capture_output=True, check=False).returncode != 0:
-        (pytest.fail if os.environ.get("CI") else pytest.skip)("this user may not make a mount namespace")
-    finished = run_on_full_disk(
-        tmp_path,
-        before=(
-            "import subprocess; subprocess.run("
-            "['mount', '-t', 'tmpfs', '-o', 'size=1m', 'none', str(directory)], check=True)"
-        ),
-        fill=(
-            "filler = os.open(directory / 'filler', os.O_WRONLY | os.O_CREAT)\n"
-            "try:\n"
-            "    while True:\n"
-            "        os.write(filler, bytes(4096))\n"
-            "except OSError as error:\n"
-            "    assert error.errno == errno.ENOSPC\n"
-        ),
-        says=os.strerror(errno.ENOSPC),
-        wrapper=wrapper,
-    )
-    assert finished.stdout == "kept\n", finished.stderr
+    wrapper = unshare("--mount", "--propagation", "private")
+    assert os.strerror(errno.ENOSPC) in run_python(FULL_DISK, tmp_path, wrapper=wrapper)

@@ -84,7 +84,8 @@ def test_removing_store_also_discards_fallback_file(node):
     store.write(record(5))
     node.is_read_only = False
     node.path.unlink()
-    assert node.open().read() == Stored()
+    for _ in range(2):  # the first daemon ends before its first write
+        assert node.open().read() == Stored()
 
 
 def test_state_that_peer_relies_on_is_not_kept_only_in_memory(node):
@@ -136,13 +137,3 @@ def test_failed_write_is_assumed_to_have_possibly_reached_disk(node, is_restarte
     node.is_read_only = False
     store.write(record(1, maintenance=("web",)))
     assert store.disk_problem == ""
-
-
-def test_fallback_file_of_removed_store_is_discarded_before_first_write(node):
-    store = node.open()
-    node.is_read_only = True
-    store.write(record(5))
-    node.is_read_only = False
-    node.path.unlink()
-    node.open().close()
-    assert node.open().read() == Stored()

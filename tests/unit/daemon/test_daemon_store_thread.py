@@ -1,5 +1,6 @@
 """A slow disk blocks only the store's own thread."""
 
+import queue
 import threading
 from pathlib import Path
 
@@ -43,21 +44,6 @@ class Disk:
         self.is_closed = True
 
 
-class Reports:
-    """Takes events, and waits for them."""
-
-    def __init__(self):
-        self.events = []
-        self._came = threading.Semaphore(0)
-
-    def __call__(self, event):
-        self.events.append(event)
-        self._came.release()
-
-    def wait(self):
-        assert self._came.acquire(timeout=LIMIT_S)
-
-
 @pytest.fixture
 def disk():
     return Disk()
@@ -65,7 +51,7 @@ def disk():
 
 @pytest.fixture
 def reports():
-    return Reports()
+    return queue.Queue()
 
 
 def record(number):
@@ -73,7 +59,7 @@ def record(number):
 
 
 def make(disk, reports, quick_s, clock=lambda: 0.0):
-    thread = StoreThread(disk, reports, quick_s, clock)
+    thread = StoreThread(disk, reports.put, quick_s, clock)
     thread.start()
     return thread
 
@@ -85,7 +71,7 @@ def test_fast_state_write_completes_without_waking_event_loop(disk, reports):
     assert (thread.answer(), disk.written, thread.problem) == ((1, 0), [record(1)], "")
     thread.close(LIMIT_S)
     assert disk.is_closed
-    assert reports.events == []
+    assert reports.empty()
 
 
 def test_slow_write_is_reported_and_only_newest_queued_state_is_written(disk, reports, caplog):
@@ -99,10 +85,8 @@ def test_slow_write_is_reported_and_only_newest_queued_state_is_written(disk, re
     now[0] += 4.0
     assert thread.problem == f"{PATH}: a write takes 4 s by now: see what else uses its disk"
     disk.may_end.release(2)
-    reports.wait()
-    reports.wait()
+    assert [reports.get(timeout=LIMIT_S) for _ in range(2)] == [StatesStored()] * 2
     assert (thread.answer(), disk.written) == ((3, 0), [record(1), record(3)])
-    assert reports.events == [StatesStored(), StatesStored()]
     assert (
         f"{PATH}: a write took 4.0 s, and decisions had to wait: see what else uses its disk"
         in caplog.messages
@@ -132,12 +116,12 @@ def test_failed_slow_write_is_retried_with_next_heartbeat(disk, reports):
     thread.write(1, record(1))
     disk.may_end.release()
     thread.close(LIMIT_S)
-    assert (reports.events, thread.answer()) == ([], (0, 1))
+    assert (reports.qsize(), thread.answer()) == (0, (0, 1))
 
 
 def test_store_grows_in_advance_and_full_disk_is_reported(disk, reports, caplog):
     disk.broken = True
-    thread = StoreThread(disk, reports, 0.0, lambda: 0.0)
+    thread = StoreThread(disk, reports.put, 0.0, lambda: 0.0)
     thread.request_capacity(200)
     thread.write(1, record(1))
     disk.may_end.release()
@@ -145,14 +129,6 @@ def test_store_grows_in_advance_and_full_disk_is_reported(disk, reports, caplog)
     thread.close(LIMIT_S)
     assert disk.rooms == [200]
     assert any("no room for the states of all services" in line for line in caplog.messages)
-
-
-def test_pending_state_is_written_before_daemon_exits(disk, reports):
-    thread = make(disk, reports, 0.0)
-    thread.write(1, record(1))
-    disk.may_end.release()
-    thread.close(LIMIT_S)
-    assert (disk.written, disk.is_closed) == ([record(1)], True)
 
 
 def test_periodic_rewrite_of_state_blocks_nothing_and_detects_failing_disk(disk, reports):
@@ -173,7 +149,7 @@ def test_periodic_rewrite_of_state_blocks_nothing_and_detects_failing_disk(disk,
     thread.write(2, record(4))
     assert (thread.answer(), thread.problem) == ((2, 0), "")
     assert disk.written == [record(1), record(4)]
-    assert reports.events == []
+    assert reports.empty()
     thread.close()
 
 

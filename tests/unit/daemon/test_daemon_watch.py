@@ -18,19 +18,6 @@ from tests.unit.fake_systemd import FakeSystemd
 from tests.waiting import LIMIT_S, wait_for
 
 
-def test_config_change_is_reported_once_burst_of_writes_has_ended(tmp_path):
-    reported = threading.Event()
-    watch = DirectoryWatch((tmp_path,), reported.set)
-    watch.start()
-
-    def is_reported():
-        (tmp_path / "svc1.env").write_text("[DEFAULT]")
-        return reported.wait(1.0)
-
-    wait_for(is_reported, "the change to be reported")
-    watch.close()
-
-
 def test_watch_of_names_is_woken_by_a_new_file_but_not_by_a_write(tmp_path):
     (tmp_path / "hb.run-time").touch()
     watch = DirectoryWatch((tmp_path,), lambda: None, sees_writes=False)

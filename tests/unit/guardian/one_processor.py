@@ -4,6 +4,7 @@ import selectors
 import socket
 from dataclasses import replace
 
+from opensvc_hb.core.model.guardian_schedule import GuardOrder
 from opensvc_hb.guardian import wire
 from opensvc_hb.guardian.loop import GuardianDependencies, GuardianLoop
 from opensvc_hb.guardian.reset import Machine, Resetter
@@ -11,9 +12,11 @@ from opensvc_hb.guardian.stops import Stops
 from opensvc_hb.linux.process.table import read_pid
 from opensvc_hb.linux.tracking.service_processes import ServiceProcess
 from opensvc_hb.linux.tracking.still_held import NodeHoldings
+from opensvc_hb.node.ownership import WHOLE_SCRIPT
 
 T, LONG_T = 10.0, 60.0
 WEB = (("web", "web"),)
+SCRIPT = {"web": (WHOLE_SCRIPT,)}
 LOOK_S = 0.15
 """So long takes a look at all processes on a slow machine."""
 DIES_AFTER_S = 0.02
@@ -101,6 +104,14 @@ class Messages(list):
         return None
 
 
+def leave(send, processor, at=0.0):
+    """As the daemon: wait until that time, take the order back, and end."""
+    while processor.now < at:
+        yield
+    yield send(wire.Ordered(99, GuardOrder(processor.now, T)))
+    yield send(None)
+
+
 def guard(
     folder,
     processor,
@@ -145,7 +156,7 @@ def guard(
             listener, selector, replace(parts, **other_parts), processor.clock, processor.rest
         )
         daemon.connect(address)
-        for message in (wire.Hello(), wire.Know(1, stop, "/", {}, "none", held=held), order):
+        for message in (wire.Hello(), wire.Know(1, stop, "/", {}, "none", held=held), wire.Ordered(2, order)):
             send(message)
         loop.run()
     return messages

@@ -71,6 +71,11 @@ def site(tmp_path, tmp_path_factory, monkeypatch):
     assert late_imports.read_text() == ""
 
 
+@pytest.fixture
+def daemon(site):
+    return site.daemon()
+
+
 def deadline(until, share):
     return GuardOrder(until, T).at(share)
 
@@ -89,8 +94,7 @@ def pause(daemon):
 # -- a daemon that is gone, paused, or there -----------------------------------------------------
 
 
-def test_guardian_stops_services_of_dead_daemon_at_deadline(site):
-    daemon = site.daemon()
+def test_guardian_stops_services_of_dead_daemon_at_deadline(site, daemon):
     until = due(STOP_SHARE, 0.3)
     daemon.order(until)
     daemon.close()
@@ -103,8 +107,7 @@ def test_guardian_stops_services_of_dead_daemon_at_deadline(site):
     assert "the guardian stops svc1" in site.log()
 
 
-def test_reports_that_no_daemon_has_read_outlast_their_guardian(site):
-    daemon = site.daemon()
+def test_reports_that_no_daemon_has_read_outlast_their_guardian(site, daemon):
     daemon.order(due(STOP_SHARE, 0.1))
     daemon.event("the guardian has stopped svc1")  # a daemon that hangs sends no further request
     daemon.close()
@@ -119,18 +122,7 @@ def test_reports_that_no_daemon_has_read_outlast_their_guardian(site):
     assert take_unread_reports(site.root.log / "guardian.log") == []
 
 
-def test_reports_that_a_daemon_has_read_are_not_left_for_the_next_one(site):
-    daemon = site.daemon()
-    daemon.order(due(STOP_SHARE, 0.1))
-    daemon.event("the guardian has stopped svc1")
-    unread = site.root.log / "guardian.log.unread"
-    wait_for(unread.exists, "the file of the reports")
-    daemon.order(boottime() + 60)
-    wait_for(lambda: not unread.exists(), "its removal")
-
-
-def test_stalled_daemon_is_treated_like_dead_daemon(site):
-    daemon = site.daemon()
+def test_stalled_daemon_is_treated_like_dead_daemon(site, daemon):
     daemon.order(due(STOP_SHARE, 0.1))
     begun = daemon.event("the guardian stops svc1")
     assert (begun.services, begun.alarm) == (("svc1",), True)
@@ -140,10 +132,14 @@ def test_stalled_daemon_is_treated_like_dead_daemon(site):
     assert not ended.alarm
     assert lives(daemon.pid)
 
+    unread = site.root.log / "guardian.log.unread"
+    wait_for(unread.exists, "the file of the reports")
+    daemon.order(boottime() + 60)
+    wait_for(lambda: not unread.exists(), "its removal, once the daemon has read them")
 
-def test_guardian_does_not_stop_service_again_while_daemon_is_stopping_it(site):
+
+def test_guardian_does_not_stop_service_again_while_daemon_is_stopping_it(site, daemon):
     """Two stop actions of one service would wait for each other."""
-    daemon = site.daemon()
     daemon.order(due(STOP_SHARE), services=("svc1", "svc2"), ending=("svc1",))
     daemon.event("the guardian has stopped svc2")
     assert [service for _, service in site.stops()] == ["svc2"]
@@ -238,6 +234,7 @@ def test_guardian_reports_service_that_is_gone_although_its_stop_failed(site):
 
 
 def test_hung_stop_action_is_killed_before_next_one_begins(site):
+    site.stubborn()  # without a process of the service, a stop that is needed may use up its own limit
     own = site.run("svc1", ["/bin/sleep", "600"], verb="stop")
     site.stop(f"until [ -e {site.top}/mended ]; do sleep 0.1; done")
     daemon = site.daemon()
@@ -377,8 +374,7 @@ def test_restarted_daemon_inherits_lease_deadline_and_gets_report_of_guardian_ac
     assert not any("the guardian stops svc1" in acted.what for acted in site.daemon().found.reports)
 
 
-def test_guardian_still_obeys_last_message_of_exited_daemon(site):
-    daemon = site.daemon()
+def test_guardian_still_obeys_last_message_of_exited_daemon(site, daemon):
     pause(daemon)
     daemon.guardian.configure(site.know())
     daemon.order(due(STOP_SHARE))
@@ -454,30 +450,27 @@ def test_guardian_that_is_slow_to_start_gets_more_time_at_each_try(site, monkeyp
     found.connection.sock.close()
 
 
-def test_second_guardian_on_same_node_is_refused(site):
-    daemon = site.daemon()
+def test_second_guardian_on_same_node_is_refused(site, daemon):
     refused = GuardianSupervisor(site.root, site.environment, daemon.inbox.put)._spawn_guardian()
     assert refused == f"another guardian, process {daemon.pid}, runs already"
     assert lives(daemon.pid)
 
 
-def test_guardian_with_nothing_to_guard_exits_with_daemon(site):
-    daemon = site.daemon()
+def test_guardian_has_a_private_socket_and_exits_with_a_daemon_that_gave_no_order(site, daemon):
+    assert site.root.guardian_socket.stat().st_mode & 0o777 == 0o600
     daemon.close()
     wait_for(lambda: not lives(daemon.pid), "the end of the guardian")
 
 
-def test_sigterm_does_not_terminate_guardian(site):
+def test_sigterm_does_not_terminate_guardian(site, daemon):
     """systemd sends it to all processes of a unit that is stopped."""
-    daemon = site.daemon()
     daemon.order(boottime() + 60)
     os.kill(daemon.pid, signal.SIGTERM)
     daemon.order(boottime() + 60, services=("svc1", "svc2"))
     daemon.confirmed("svc2")
 
 
-def test_killed_guardian_is_replaced_and_gets_current_lease_deadline(site):
-    daemon = site.daemon()
+def test_killed_guardian_is_replaced_and_gets_current_lease_deadline(site, daemon):
     until = boottime() + 60
     daemon.order(until)
     os.kill(daemon.pid, signal.SIGKILL)
@@ -489,8 +482,7 @@ def test_killed_guardian_is_replaced_and_gets_current_lease_deadline(site):
     assert site.daemon().found.lease[0] == until
 
 
-def test_daemon_reconnects_to_guardian_once_file_descriptors_are_available(site):
-    daemon = site.daemon()
+def test_daemon_reconnects_to_guardian_once_file_descriptors_are_available(site, daemon):
     with short_of_descriptors():
         os.kill(daemon.pid, signal.SIGKILL)
         wait_for(lambda: daemon.keeper._pause_s > 0.1, "an attempt that failed")
@@ -498,8 +490,7 @@ def test_daemon_reconnects_to_guardian_once_file_descriptors_are_available(site)
     assert f"the guardian, process {daemon.pid}, has ended" in event.text
 
 
-def test_guardian_is_not_replaced_while_daemon_lacks_file_descriptors(site):
-    daemon = site.daemon()
+def test_guardian_is_not_replaced_while_daemon_lacks_file_descriptors(site, daemon):
     daemon.order(boottime() + 60)
     with short_of_descriptors():
         problem = GuardianSupervisor(site.root, site.environment, daemon.inbox.put).connect_or_start()
@@ -510,8 +501,7 @@ def test_guardian_is_not_replaced_while_daemon_lacks_file_descriptors(site):
     assert lives(daemon.pid)
 
 
-def test_start_does_not_begin_until_guardian_confirms_it_watches_service(site, monkeypatch):
-    daemon = site.daemon()
+def test_start_does_not_begin_until_guardian_confirms_it_watches_service(site, monkeypatch, daemon):
     daemon.order(boottime() + 60)
     daemon.confirmed("svc1")
     pause(daemon)
@@ -531,8 +521,7 @@ def test_start_does_not_begin_until_guardian_confirms_it_watches_service(site, m
     os.kill(daemon.pid, signal.SIGCONT)
 
 
-def test_guardian_confirmation_permits_no_service_start_after_lease_deadline_passed(site):
-    daemon = site.daemon()
+def test_guardian_confirmation_permits_no_service_start_after_lease_deadline_passed(site, daemon):
     daemon.order(boottime() + 60)
     daemon.confirmed("svc1")
     pause(daemon)
@@ -543,8 +532,7 @@ def test_guardian_confirmation_permits_no_service_start_after_lease_deadline_pas
     daemon.confirmed("svc1")
 
 
-def test_a_guardian_that_does_not_answer_for_long_is_replaced(site, monkeypatch):
-    daemon = site.daemon()
+def test_a_guardian_that_does_not_answer_for_long_is_replaced(site, monkeypatch, daemon):
     monkeypatch.setattr(supervisor, "ANSWER_WITHIN_S", 1.0)
     monkeypatch.setattr(client, "SILENT_MAX_S", 0.2)
     daemon.order(boottime() + 60)
@@ -657,14 +645,8 @@ def test_malformed_message_to_guardian_is_refused_and_changes_nothing(site):
         lines.close()
 
 
-def test_guardian_socket_is_accessible_to_owner_only(site):
-    site.daemon()
-    assert site.root.guardian_socket.stat().st_mode & 0o777 == 0o600
-
-
-def test_guardian_out_of_file_descriptors_sleeps_and_recovers(site):
+def test_guardian_out_of_file_descriptors_sleeps_and_recovers(site, daemon):
     """It has realtime priority: to try without a pause would take a processor from the node."""
-    daemon = site.daemon()
     status = Path(f"/proc/{daemon.pid}/status")
 
     def sleeps():
@@ -685,8 +667,7 @@ def test_guardian_out_of_file_descriptors_sleeps_and_recovers(site):
 # -- what it costs ------------------------------------------------------------------------------------
 
 
-def test_guardian_handles_thousand_services_with_little_memory(site):
-    daemon = site.daemon()
+def test_guardian_handles_thousand_services_with_little_memory(site, daemon):
     for number in range(50):
         daemon.order(boottime() + 60, services=(f"svc{number}",))
         daemon.confirmed(f"svc{number}")

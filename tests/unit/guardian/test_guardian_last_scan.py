@@ -52,20 +52,28 @@ class Kernel:
         return True
 
 
-def stopped_services(kernel):
-    no_processes = SimpleNamespace(runtime="/nowhere", track=lambda *_: None, find=lambda _svcnames: {})
+def observer_of(kernel, holdings, level, clean_stops=(), is_stopping=False, **of_processes):
+    processes = SimpleNamespace(runtime="/nowhere", track=lambda *_: None, **of_processes)
     no_containers = SimpleNamespace(begin=list, answer={}, queried_at=kernel.now)
     devices = DeviceProofs(kernel, kernel.clock)
-    scanner = LeftoverScanner(no_processes, NodeHoldings(), no_containers, devices, bool, kernel.clock)
-    scanner.select(frozenset({"web"}), {"web": (Holding(HoldingKind.DEVICE, DISK.dev),)}, query_engines=True)
+    scanner = LeftoverScanner(processes, NodeHoldings(), no_containers, devices, bool, kernel.clock)
+    scanner.select(frozenset({"web"}), {"web": holdings}, query_engines=True)
+    no_jobs = SimpleNamespace(is_stopping=lambda _name: False)
+    stops = SimpleNamespace(is_stopping=lambda _name: is_stopping)
     measures = SimpleNamespace(
         kill_queue={},
-        clean_stops={"web"},
-        has_job=lambda _name: False,
-        releases=SimpleNamespace(is_stopping=lambda _name: False),
+        clean_stops=set(clean_stops),
+        has_job=no_jobs.is_stopping,
+        releases=no_jobs,
+        stops=stops,
     )
-    memory = schedule.GuardianMemory(ORDER, {"web": schedule.Level.RESET})
-    observer = Observer(scanner, measures, lambda: memory, kernel.sleep)
+    memory = schedule.GuardianMemory(ORDER, {"web": level})
+    return Observer(scanner, measures, lambda: memory, kernel.sleep), scanner, memory
+
+
+def stopped_services(kernel):
+    holdings = (Holding(HoldingKind.DEVICE, DISK.dev),)
+    observer, *_ = observer_of(kernel, holdings, schedule.Level.RESET, ["web"], find=lambda _svcnames: {})
     return observer.scan_before_reset(schedule.ResetNode(("web",)), ORDER, kernel.now)
 
 
@@ -100,24 +108,15 @@ def test_process_that_begins_after_the_kill_has_ended_with_its_own_kill(
     process = Process(4_000_001, 1, ticks_now() + 500 - age_ticks, alive=True)
     found = {"web": (ServiceProcess(process, "web", is_stop=False),)}
     kills = []
-    processes = SimpleNamespace(
-        runtime="/nowhere",
-        track=lambda *_: None,
+    observer, scanner, memory = observer_of(
+        kernel,
+        (WHOLE_SCRIPT, *holdings),
+        schedule.Level.KILLED,
+        is_stopping=is_stopping,
         find=lambda _svcnames: found,
         kill=lambda svcnames, _with_stops: kills.append(svcnames) or found,
     )
-    no_containers = SimpleNamespace(begin=list, answer={}, queried_at=kernel.now)
-    devices = DeviceProofs(kernel, kernel.clock)
-    scanner = LeftoverScanner(processes, NodeHoldings(), no_containers, devices, bool, kernel.clock)
-    scanner.select(frozenset({"web"}), {"web": (WHOLE_SCRIPT, *holdings)}, query_engines=True)
     scanner.kill(frozenset({"web"}))
-    no_jobs = SimpleNamespace(is_stopping=lambda _name: False)
-    stops = SimpleNamespace(is_stopping=lambda _name: is_stopping)
-    measures = SimpleNamespace(
-        kill_queue={}, clean_stops=set(), has_job=no_jobs.is_stopping, releases=no_jobs, stops=stops
-    )
-    memory = schedule.GuardianMemory(ORDER, {"web": schedule.Level.KILLED})
-    observer = Observer(scanner, measures, lambda: memory, kernel.sleep)
 
     def has_ended():
         return "web" in schedule.proven_stopped(memory, observer.observe(ORDER, kernel.now))

@@ -1,6 +1,7 @@
 """The guardian's work is bounded: no stop for a start that waits, few stops at once, and rests."""
 
 import selectors
+import signal
 import time
 
 import pytest
@@ -10,7 +11,7 @@ from opensvc_hb.guardian import wire
 from opensvc_hb.guardian.stops import COMPUTING_STOPS_MAX, PARALLEL_STOPS_MAX, Stops
 from opensvc_hb.linux.tracking.started_flag import issue_ticket, revoke_ticket, use_ticket
 from opensvc_hb.node.ownership import WHOLE_SCRIPT, Holding, HoldingKind
-from tests.unit.guardian.one_processor import DIES_AFTER_S, LOOK_S, WEB, OneProcessor, T, guard
+from tests.unit.guardian.one_processor import DIES_AFTER_S, LOOK_S, SCRIPT, WEB, OneProcessor, T, guard, leave
 from tests.waiting import wait_for
 
 
@@ -56,15 +57,12 @@ def test_guardian_neither_stops_nor_resets_for_a_start_that_waits(tmp_path):
     recorded = []
 
     def happens(send):
-        while processor.now < order.at(1.0):
-            yield
-        yield send(wire.Ordered(3, GuardOrder(processor.now, T)))
-        yield send(None)
+        yield from leave(send, processor, order.at(1.0))
 
     messages = guard(
         tmp_path,
         processor,
-        wire.Ordered(2, order),
+        order,
         happens,
         held,
         make_stops=lambda _on_finished: RecordedStops(stopped),
@@ -89,8 +87,20 @@ def test_guardian_leaves_most_time_to_a_busy_daemon_after_the_last_deadline(tmp_
             yield send(wire.Renewed(3 + number, order.until))
         yield send(None)
 
-    guard(tmp_path, processor, wire.Ordered(2, order), happens, {"web": (WHOLE_SCRIPT,)}, was_shown_gone=True)
+    guard(tmp_path, processor, order, happens, SCRIPT, was_shown_gone=True)
     assert processor.looked_at[8] - processor.looked_at[0] > 8 * 3 * LOOK_S
+
+
+def test_stop_that_exceeds_its_limit_is_killed(tmp_path):
+    results = []
+    with selectors.DefaultSelector() as selector:
+        stops = Stops(tmp_path, selector, results.append, time.monotonic)
+        stops.add("web", "web", 0.0)
+        while stops.busy:
+            stops.advance(wire.Know(0, ("/bin/sleep", "600"), "/", {}, "none"))
+            for key, _mask in selector.select(0.01):
+                key.data()
+    assert [result.status for result in results] == [-signal.SIGKILL]
 
 
 @pytest.mark.slow

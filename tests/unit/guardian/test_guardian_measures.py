@@ -20,7 +20,7 @@ from opensvc_hb.guardian.measures import KILL_RETRY_S, Measures
 from opensvc_hb.guardian.notice import ResetNotice
 from opensvc_hb.guardian.stops import Stops
 from opensvc_hb.node.ownership import Holding, HoldingKind
-from tests.unit.guardian.one_processor import WEB, Messages, OneProcessor, T, guard
+from tests.unit.guardian.one_processor import WEB, Messages, OneProcessor, T, guard, leave
 
 ADDRESS = Holding(HoldingKind.ADDRESS, "192.0.2.10")
 MOUNT = Holding(HoldingKind.MOUNT_POINT, "/srv/web")
@@ -93,13 +93,10 @@ def test_replicated_service_is_killed_instead_of_stopped(tmp_path, is_suspended)
     def happens(send):
         while not processor.was_killed:
             yield
-        yield send(wire.Ordered(3, GuardOrder(processor.now, T)))
-        yield send(None)
+        yield from leave(send, processor)
 
     suspended = SimpleNamespace(carry=lambda _holdings: is_suspended)
-    messages = guard(
-        tmp_path, processor, wire.Ordered(2, order), happens, {"web": (MOUNT,)}, replicas=suspended
-    )
+    messages = guard(tmp_path, processor, order, happens, {"web": (MOUNT,)}, replicas=suspended)
     [first_step, *_] = (text for text in messages if ": the guardian " in text)
     assert first_step.startswith("not ended 6.")
     assert first_step.endswith("kills the processes of web, for whose stop there is no time")
@@ -118,13 +115,10 @@ def test_reason_is_on_the_disk_before_a_wait_ends_in_a_reset(tmp_path, monkeypat
         while processor.now < order.at(2.0):
             yield
         yield send(wire.Ordered(3, replace(order, may_wait=())))
-        while processor.now < order.at(3.0):
-            yield
-        yield send(wire.Ordered(4, GuardOrder(processor.now, T)))
-        yield send(None)
+        yield from leave(send, processor, order.at(3.0))
 
     suspended = SimpleNamespace(carry=lambda _: True, are_reserved=lambda *_: False)
     held = {"web": (Holding(HoldingKind.MOUNT_POINT, "/proc"),)}
-    guard(tmp_path, processor, wire.Ordered(2, order), happens, held, messages=messages, replicas=suspended)
+    guard(tmp_path, processor, order, happens, held, messages=messages, replicas=suspended)
     assert written[0].startswith(RESET_WARNING)
     assert "mount point /proc" in written[0]

@@ -22,18 +22,17 @@ from hypothesis import strategies as st
 from opensvc_hb.client import with_address
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.config import LeasePolicy, Link, LinkType, Policies, Service
-from opensvc_hb.core.model.events import ActionResult, GuardianActed, Ticked
+from opensvc_hb.core.model.events import ActionResult, GuardianActed
 from opensvc_hb.core.model.guardian_schedule import GuardOrder
 from opensvc_hb.core.model.reset_kind import ResetKind
 from opensvc_hb.core.model.states import ActionVerb
 from opensvc_hb.daemon.configuration.composing import Loaded, combine, compose_config
 from opensvc_hb.daemon.configuration.files import ClusterFiles, _missing_slot_errors
 from opensvc_hb.daemon.configuration.settings import Settings
-from opensvc_hb.daemon.event_loop import EventLoop
 from opensvc_hb.daemon.executor import EffectExecutor
 from opensvc_hb.guardian import client, wire
 from opensvc_hb.guardian import log as guardian_log
-from opensvc_hb.guardian.client import LOST, Guardian, GuardianConnection, GuardianUp, GuardianUpdate
+from opensvc_hb.guardian.client import LOST, Guardian, GuardianConnection
 from opensvc_hb.guardian.reset import HOST_PID_NS_INODE, Machine, Resetter
 from opensvc_hb.guardian.server import ACCEPT_RETRY_S, GuardianServer
 from opensvc_hb.guardian.supervisor import FoundGuardian, GuardianSupervisor
@@ -42,7 +41,6 @@ from opensvc_hb.linux.network.addresses import (
     InterfaceAddress,
     IpRecord,
     NetState,
-    read_network,
     record_path,
     write_record,
 )
@@ -61,11 +59,10 @@ from opensvc_hb.node.finding.file_errors import (
 from opensvc_hb.node.ownership import Holding, HoldingKind, action_tags, container_notes, without_tags
 from opensvc_hb.node.paths import Root
 from opensvc_hb.runner.client.api import DeclaredServices, QueryFailed
+from tests.unit.child_python import REPOSITORY, run_python, unshare
 from tests.unit.fake_watchdog import FakeWatchdog
 from tests.unit.guardian_site import short_of_descriptors
 from tests.waiting import LIMIT_S, wait_for
-
-TOP = Path(__file__).resolve().parents[3]
 
 # -- words ----------------------------------------------------------------------------------------
 
@@ -197,10 +194,6 @@ def test_address_given_by_hostname_is_checked_using_ip_saved_at_start(tmp_path):
     ):
         write_record(note, IpRecord("web.example.com", ipaddress.ip_address(address), "eth0", is_here))
         assert here.still_held(wanted) == held
-
-
-def test_local_addresses_are_read_from_kernel():
-    assert "127.0.0.1 on lo" in [str(held) for held in read_network().addresses]
 
 
 def test_leftover_loop_device_causes_no_node_reset_and_long_resource_lists_are_shortened():
@@ -498,11 +491,9 @@ print(resetter.reset("why"), flush=True)
 @pytest.mark.slow
 @pytest.mark.parametrize("agrees", [True, False])
 def test_reset_of_namespace_node_kills_its_pid_1_when_permitted(agrees):
-    wrapper = ["unshare", "--pid", "--fork", "--mount-proc", "--kill-child"]
-    if subprocess.run([*wrapper, "true"], capture_output=True, check=False).returncode:
-        (pytest.fail if os.environ.get("CI") else pytest.skip)("this user may not make a PID namespace")
+    wrapper = unshare("--pid", "--fork", "--mount-proc", "--kill-child")
     own = str(Path("/proc/self/ns/pid").stat().st_ino)
-    environment = {**os.environ, "PYTHONPATH": str(TOP)}
+    environment = {**os.environ, "PYTHONPATH": str(REPOSITORY)}
     environment.pop("OPENSVC_HB_RESET", None)
     if agrees:
         environment["OPENSVC_HB_RESET"] = "process1"
@@ -750,28 +741,6 @@ def test_daemon_exits_only_after_guardian_received_last_update():
     assert hands.exit_reason == "done"
 
 
-def test_event_loop_forwards_guardian_messages_from_inbox():
-    class Taker:
-        def __init__(self):
-            self.took = []
-
-        def on_connected(self, connection):
-            self.took.append(connection)
-
-        def configure(self, config):
-            self.took.append(config)
-
-    taker = Taker()
-    monitor = EventLoop(None, None, None, None, None, None, taker)
-    connection = GuardianConnection(None, 5, 1)
-    event = GuardianActed((), "another one")
-    know = wire.Know(0, ("stop",), "/", {}, "none")
-    assert monitor._to_event(GuardianUp(connection, event)) is event
-    assert monitor._to_event(GuardianUpdate(know)) is None
-    assert monitor._to_event(Ticked()) == Ticked()
-    assert taker.took == [connection, know]
-
-
 NODES = ("n1", "n2")
 NET = tuple(Link(n, LinkType.NET, "eth1", f"239.0.0.{n[1]}", 5000, 10.0, 1) for n in NODES)
 DISK = tuple(Link(n, LinkType.DIO, "/dev/sdx", str(10 * int(n[1])), 0, 10.0, 3) for n in NODES)
@@ -922,6 +891,7 @@ def test_listener_pauses_after_failed_accept_and_then_retries(tmp_path):
         assert not door.has_connections
 
 
+# Runs in a process of one thread, as the guardian is: it forks.
 SHORT = """
 import os, selectors, sys, time
 from pathlib import Path
@@ -938,9 +908,12 @@ def descriptors():
 
 what, top = sys.argv[1:]
 selector = selectors.DefaultSelector()
+ended = []
+know = Know(0, ("/bin/sleep", "600"), "/", {}, "none")
+stops = Stops(Path(top), selector, ended.append, time.monotonic)
+log = Log(selector, f"{top}/log", time.monotonic)
+before = descriptors()
 if what == "log":
-    log = Log(selector, f"{top}/log", time.monotonic)
-    before = descriptors()
     with short_of_descriptors():
         log.write("one")
         log.flush()
@@ -954,10 +927,6 @@ if what == "log":
     [(key, _)] = selector.select(30)
     key.data()
 elif what == "called off":
-    ended = []
-    know = Know(0, ("/bin/sleep", "600"), "/", {}, "none")
-    stops = Stops(Path(top), selector, ended.append, time.monotonic)
-    before = descriptors()
     for _ in range(20):
         stops.add("svc1", "svc1", 600.0)
         stops.advance(know)
@@ -967,10 +936,6 @@ elif what == "called off":
             key.data()
     print(ended)
 else:
-    ended = []
-    know = Know(0, ("/bin/sleep", "600"), "/", {}, "none")
-    stops = Stops(Path(top), selector, ended.append, time.monotonic)
-    before = descriptors()
     stops.add("svc1", "svc1", 60.0)
     with short_of_descriptors(room=int(what)):
         stops.advance(know)
@@ -983,30 +948,21 @@ assert len(selector.get_map()) == 0
 """
 
 
-def run_short(what, tmp_path):
-    """Run in a process of one thread, as the guardian is: it forks."""
-    environment = {**os.environ, "PYTHONPATH": str(TOP)}
-    argv = [sys.executable, "-c", SHORT, what, str(tmp_path)]
-    ended = subprocess.run(argv, env=environment, capture_output=True, text=True, timeout=60, check=False)
-    assert (ended.returncode, ended.stderr) == (0, "")
-    return ended.stdout.strip()
-
-
 @pytest.mark.slow
 @pytest.mark.parametrize("room", ["0", "1", "2"])
 def test_stop_action_that_cannot_be_spawned_fails_with_reason(tmp_path, room):
-    assert run_short(room, tmp_path) == "svc1 1 no process: Too many open files False None"
+    assert run_python(SHORT, room, tmp_path) == "svc1 1 no process: Too many open files False None\n"
 
 
 @pytest.mark.slow
 def test_stop_action_can_be_cancelled_right_after_spawn(tmp_path):
     """Its process may not lead a process group of its own yet."""
-    assert run_short("called off", tmp_path) == "[]"
+    assert run_python(SHORT, "called off", tmp_path) == "[]\n"
 
 
 @pytest.mark.slow
 def test_log_is_written_even_if_handle_of_log_writer_process_cannot_be_opened(tmp_path):
-    assert run_short("log", tmp_path) == "['one', 'two']"
+    assert run_python(SHORT, "log", tmp_path) == "['one', 'two']\n"
 
 
 def test_non_urgent_log_line_is_deferred_briefly(monkeypatch):

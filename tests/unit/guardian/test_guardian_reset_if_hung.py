@@ -59,24 +59,15 @@ def test_node_is_reset_when_guardian_hangs(tmp_path):
     resort.schedule(None)
 
 
-def test_fallback_reset_timer_is_cancelled_when_guardian_finishes_its_check(tmp_path):
+@pytest.mark.parametrize("is_renewed", [False, True])
+def test_timer_ends_with_the_check_and_is_replaced_after_a_renewal(tmp_path, is_renewed):
+    """The old one must not reset a node whose lease was renewed, however late."""
     resort, did = last_resort(tmp_path)
     resort.schedule(boottime() + 600.0)
-    waits = resort._pid
-    assert waits
-    resort.schedule(None)
-    assert not did.exists()
-    with pytest.raises(ProcessLookupError):
-        os.kill(waits, 0)
-
-
-def test_lease_renewal_replaces_deadline_of_fallback_reset_timer(tmp_path):
-    """The old one must not reset a node whose lease was renewed, however late."""
-    resort, _did = last_resort(tmp_path)
-    resort.schedule(boottime() + 600.0)
     first = resort._pid
-    resort.schedule(boottime() + 700.0)
-    assert resort._pid not in (0, first)
+    resort.schedule(boottime() + 700.0 if is_renewed else None)
+    assert first not in (0, resort._pid)
+    assert (bool(resort._pid), did.exists()) == (is_renewed, False)
     with pytest.raises(ProcessLookupError):
         os.kill(first, 0)
     resort.schedule(None)

@@ -171,6 +171,8 @@ def test_successful_release_proves_a_device_without_another_child(dev, is_proven
     devices = DeviceProofs(SimpleNamespace(begin=asked.extend, answer={}, queried_at=0.0), lambda: KILLED_AT)
     devices.note_release([device])
     assert list(devices.uses([device])) == asked == ([] if is_proven else [device])
+    devices.forget_others(frozenset())  # a renewal ends the proof
+    assert devices.uses([device]) == {device: None}
 
 
 @pytest.mark.parametrize(("rids", "mount", "is_proven"), [(["app#1"], ELSEWHERE, True), ([], ROOT, False)])
@@ -184,14 +186,6 @@ def test_proof_of_a_device_outlasts_a_late_process_but_no_mount(rids, mount, is_
     eyes.select(WEB, {"web": (mount, Holding(HoldingKind.DEVICE, device.dev))}, query_engines=True)
     assert eyes.scan(WEB, since=0.0)["web"].active
     assert devices.uses([device]) == ({} if is_proven else {device: None})
-
-
-def test_proof_of_a_release_ends_with_a_renewal():
-    device = ServiceDevice("web", "/dev/drbd0")
-    devices = DeviceProofs(SimpleNamespace(begin=list, answer={}, queried_at=0.0), lambda: KILLED_AT)
-    devices.note_release([device])
-    devices.forget_others(frozenset())
-    assert devices.uses([device]) == {device: None}
 
 
 def test_service_with_observed_work_is_not_wholly_visible(tmp_path):

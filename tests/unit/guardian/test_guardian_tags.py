@@ -112,7 +112,7 @@ def resource(name, tmp_path, **written):
     return kind("x#1", converted(kind, **written), context(tmp_path, Recorder()))
 
 
-def test_guardian_watches_mount_point_also_by_its_resolved_path(tmp_path):
+def test_guardian_watches_mount_point_also_by_its_resolved_path(tmp_path, monkeypatch):
     real, link = tmp_path / "real", tmp_path / "link"
     real.mkdir()
     link.symlink_to(real)
@@ -121,29 +121,26 @@ def test_guardian_watches_mount_point_also_by_its_resolved_path(tmp_path):
     table.write_text("22 1 0:20 / / rw - ext4 /dev/vda rw\n")
     written = {"type": "ext4", "dev": "/dev/x", "mnt": f"{link}/data/"}
     fs = resource("fs.ext4", tmp_path, **written)
-    type(fs).proc_path, before = tmp_path / "proc", type(fs).proc_path
-    try:
-        names = [holding.name for holding in fs.holds()]
-        assert names == [f"{link}/data", f"{real}/data", "/dev/x"]
+    with monkeypatch.context() as patch:
+        patch.setattr(type(fs), "proc_path", tmp_path / "proc")
+        assert [holding.name for holding in fs.holds()] == [f"{link}/data", f"{real}/data", "/dev/x"]
         table.write_text(f"23 1 0:21 / {tmp_path} rw - nfs host:/x rw\n")
         assert [holding.name for holding in fs.holds()] == [f"{link}/data", "/dev/x"]
-    finally:
-        type(fs).proc_path = before
     assert {holding.kind for holding in fs.holds()} == {HoldingKind.MOUNT_POINT, HoldingKind.DEVICE}
 
 
-def test_guardian_watches_address_as_configured_or_as_in_hosts_file(tmp_path):
+def test_guardian_watches_address_as_configured_or_as_in_hosts_file(tmp_path, monkeypatch):
     ip = resource("ip.host", tmp_path, ipname="192.0.2.7", ipdev="eth0")
     assert ip.holds() == (Holding(HoldingKind.ADDRESS, "192.0.2.7 on eth0"),)
     hosts = tmp_path / "hosts"
     hosts.write_text("# 192.0.2.1 db\n192.0.2.2 DB.example db # the service\nfd00::2 db\nno-address db\n")
     named = resource("ip.host", tmp_path, ipname="db", ipdev="eth0")
-    type(named).hosts_path, before = hosts, type(named).hosts_path
-    try:
-        held = ["192.0.2.2 on eth0", "fd00::2 on eth0", "db on eth0"]
-        assert [holding.name for holding in named.holds()] == held
-    finally:
-        type(named).hosts_path = before
+    monkeypatch.setattr(type(named), "hosts_path", hosts)
+    assert [holding.name for holding in named.holds()] == [
+        "192.0.2.2 on eth0",
+        "fd00::2 on eth0",
+        "db on eth0",
+    ]
     (unknown,) = resource("ip.host", tmp_path, ipname="no.such.name.invalid", ipdev="eth0").holds()
     assert unknown.name == "no.such.name.invalid on eth0", "its note will say which address that is"
 

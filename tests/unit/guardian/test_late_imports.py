@@ -1,11 +1,8 @@
 """An upgrade replaces the files of a daemon and a guardian that run. Neither may read one of them later."""
 
-import subprocess
-import sys
-
 import pytest
 
-from opensvc_hb.linux.process.child import HOME
+from tests.unit.child_python import run_python
 
 # Runs each import of our package inside a function of a loaded module, while no file can be found.
 PROGRAM = """
@@ -37,11 +34,7 @@ print(len(checked))
 @pytest.mark.slow
 @pytest.mark.parametrize("module", ["opensvc_hb.daemon.main", "opensvc_hb.guardian.process"])
 def test_process_has_all_its_modules_from_its_start(module):
-    done = subprocess.run(
-        [sys.executable, "-c", PROGRAM, module], capture_output=True, text=True, check=False
-    )
-    assert done.returncode == 0, done.stderr
-    assert int(done.stdout) > 20
+    assert int(run_python(PROGRAM, module)) > 20
 
 
 # What Python 3.15's library imports at its first use, with the only callers. The guardian has none of them.
@@ -60,7 +53,4 @@ print(*{name.partition(".")[0] for name in getattr(sys, "lazy_modules", ())} - s
 
 @pytest.mark.slow
 def test_guardian_has_each_module_that_the_standard_library_would_import_for_it_later():
-    done = subprocess.run(
-        [sys.executable, "-S", "-E", "-c", LAZY_MODULES], capture_output=True, text=True, check=True, cwd=HOME
-    )
-    assert set(done.stdout.split()) - NEVER_USED.keys() == set()
+    assert set(run_python(LAZY_MODULES, options=("-S", "-E")).split()) - NEVER_USED.keys() == set()

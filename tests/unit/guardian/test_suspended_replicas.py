@@ -11,7 +11,7 @@ from opensvc_hb.guardian.suspended_replicas import SuspendedReplicas
 from opensvc_hb.linux.storage.lockouts import PersistentlyReservedDisks
 from opensvc_hb.linux.tracking.still_held import NodeHoldings
 from opensvc_hb.node.ownership import Holding, HoldingKind
-from tests.unit.guardian.one_processor import LOOK_S, WEB, OneProcessor, T, guard
+from tests.unit.guardian.one_processor import LOOK_S, WEB, OneProcessor, T, guard, leave
 
 SUSPENDED = " 0: cs:WFConnection ro:Primary/Unknown ds:UpToDate/DUnknown C s-----"
 CONNECTED = " 0: cs:Connected ro:Primary/Secondary ds:UpToDate/UpToDate C r-----"
@@ -136,23 +136,14 @@ def outcome(top, then=lambda _send, _order: None, more=(), processor=None, holdi
         yield from until(order.at(1.0))
         then(send, order)
         yield from until(order.at(1.5) + LATE_RELEASE_S)
-        yield send(wire.Ordered(4, GuardOrder(processor.now, T)))
-        yield send(None)
+        yield from leave(send, processor)
 
     parts |= {
         "holdings": NodeHoldings(f"{top}/proc", f"{top}/sys", dev=f"{top}/dev"),
         "replicas": SuspendedReplicas(top),
         "resetter": resetter,
     }
-    guard(
-        top,
-        processor,
-        wire.Ordered(2, order),
-        happens,
-        {"web": (*holdings, *more)},
-        stop=("/bin/false",),
-        **parts,
-    )
+    guard(top, processor, order, happens, {"web": (*holdings, *more)}, stop=("/bin/false",), **parts)
     return results
 
 

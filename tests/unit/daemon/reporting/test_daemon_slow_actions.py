@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from opensvc_hb.daemon.alarms import slow_actions
 from opensvc_hb.daemon.alarms.slow_actions import awaited_program, kill_awaited_program
 from opensvc_hb.linux.process.table import list_processes
 from opensvc_hb.node.ownership import RESOURCE_TAG, action_tags
@@ -36,7 +37,8 @@ def worker(tmp_path):
     process.stdout.close()
 
 
-def test_child_process_that_blocks_stop_is_found_and_killed(worker, tmp_path):
+def test_child_process_that_blocks_stop_is_found_and_killed(worker, tmp_path, monkeypatch):
+    monkeypatch.setattr(slow_actions, "KILL_GRACE_S", 0.05)
     root = Root(Path(tmp_path))
     tool = awaited_program(root, "web", "stop", list_processes())
     assert tool.text == f"{tmp_path}/launcher (app#1, process {tool.process.pid})"

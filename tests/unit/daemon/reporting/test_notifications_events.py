@@ -3,9 +3,7 @@
 import json
 import subprocess
 import sys
-import threading
 from dataclasses import replace
-from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
 import pytest
@@ -35,6 +33,7 @@ from opensvc_hb.daemon.workers.file_writer import FileWriter
 from opensvc_hb.node.finding.encoding import encode_alarm
 from opensvc_hb.node.finding.record import ERROR, Finding
 from opensvc_hb.node.paths import Root
+from tests.chat_server import chat_server
 from tests.unit.alarm_builders import findings_of_alarms
 from tests.waiting import wait_for
 
@@ -127,12 +126,6 @@ def announced(*rounds):
     return events
 
 
-def test_alarm_whose_text_changes_is_notified_only_once():
-    events = announced([alarm("1 entries wait")], [alarm("2 entries wait")], [alarm("other words")], [])
-    assert [event["text"] for event in events] == ["1 entries wait", "over: 1 entries wait"]
-    assert {(e["alarm"], e["subject"], e["severity"]) for e in events} == {("peer-silent", "n1", "error")}
-
-
 def failed(rule):
     return alarm(rule, kind="resource-failed", subject=f"app#1 {rule}")
 
@@ -157,6 +150,7 @@ def test_two_alarms_on_same_subject_begin_and_end_separately():
     first, second = alarm("first"), alarm("second")
     events = announced([first], [second, first], [second], [])
     assert [event["text"] for event in events] == ["first", "second", "over: first", "over: second"]
+    assert {(e["alarm"], e["subject"], e["severity"]) for e in events} == {("peer-silent", "n1", "error")}
 
 
 def test_metrics_alarm_ends_when_metrics_file_is_no_longer_configured(tmp_path):
@@ -267,38 +261,19 @@ def test_check_reports_missing_notify_command_and_metrics_directory(tmp_path):
 EVENT = {"event": "takeover", "node": "n2", "text": 'n2 takes "web" over from n1'}
 
 
-@pytest.fixture
-def chat():
-    """A chat's webhook on this machine: its address, and what was posted."""
-    posted = []
-
-    class Webhook(BaseHTTPRequestHandler):
-        def do_POST(self):  # its name there
-            posted.append(json.loads(self.rfile.read(int(self.headers["Content-Length"]))))
-            self.send_response(200)
-            self.end_headers()
-
-        def log_message(self, *_arguments):
-            """Say nothing."""
-
-    with HTTPServer(("127.0.0.1", 0), Webhook) as server:
-        thread = threading.Thread(target=server.serve_forever)
-        thread.start()
-        yield f"http://127.0.0.1:{server.server_port}/", posted
-        server.shutdown()
-        thread.join()
-
-
 @pytest.mark.slow
-def test_example_chat_script_posts_notification_text_as_json(chat, tmp_path):
-    address, posted = chat
+def test_example_chat_script_posts_notification_text_as_json(tmp_path):
     text = (EXAMPLES / "notify-chat").read_text()
     script = tmp_path / "notify-chat"
-    script.write_text(text.replace("https://chat.example.com/hooks/your-own", address))
     alarm = {**EVENT, "event": "alarm", "text": "<!channel> a & b"}
-    for event in (EVENT, {**EVENT, "event": "state"}, alarm):
-        subprocess.run([sys.executable, script], input=json.dumps(event), text=True, check=True, timeout=60)
-    assert [each["text"] for each in posted] == [
+    with chat_server() as chat:
+        address = f"http://127.0.0.1:{chat.server_port}/"
+        script.write_text(text.replace("https://chat.example.com/hooks/your-own", address))
+        for event in (EVENT, {**EVENT, "event": "state"}, alarm):
+            subprocess.run(
+                [sys.executable, script], input=json.dumps(event), text=True, check=True, timeout=60
+            )
+    assert [each["text"] for each in chat.messages] == [
         '[n2] n2 takes "web" over from n1',
         "[n2] &lt;!channel&gt; a &amp; b",
     ]

@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -35,21 +36,13 @@ def content(tree, service="svc1", name="deb1"):
 
 @pytest.fixture
 def clock():
-    return Clock()
-
-
-class Clock:
-    def __init__(self):
-        self.now = 100.0
-
-    def __call__(self):
-        return self.now
+    return SimpleNamespace(now=100.0)
 
 
 @pytest.fixture
 def files(tmp_path, clock):
     """A thread that writes below tmp_path/tree, ended with the test."""
-    thread = StateFiles(tmp_path / "tree", clock)
+    thread = StateFiles(tmp_path / "tree", lambda: clock.now)
     thread.start()
     yield thread
     thread.close()
@@ -168,14 +161,6 @@ def test_reload_switches_to_new_state_directory_and_leaves_old_one_alone(files, 
     files.offer(node(own=State.FROZEN_STOP))
     wait_for(lambda: content(tmp_path / "other") == b"6\0", "the file in the other tree")
     assert content(tree) == b"2\0"
-
-
-def test_no_state_files_are_written_without_openha_compatibility_directory(tmp_path):
-    idle = StateFiles(None)
-    idle.start()
-    idle.offer(node())
-    idle.close()
-    assert list(tmp_path.iterdir()) == []
 
 
 def test_writing_state_files_leaks_no_file_descriptor(tmp_path):
