@@ -234,14 +234,6 @@ def test_duplicate_check_ends_eventually_without_any_network():
     assert only(effects, fx.SendNow)
 
 
-def test_write_by_another_machine_to_our_disk_heartbeat_area_reveals_duplicate_node():
-    state, _ = begun(links=("net", "dio"))
-    slot = state.config.lease_links["deb1"].id
-    state, _ = step(state, OwnLinkListening(slot, is_listening=True), NOW + 0.1)
-    state, _ = step(state, DuplicateNodeDetected(slot), NOW + 1.0)
-    assert rule(state) == "T1"
-
-
 def found_in_slot():
     """A booted node that has just seen its duplicate write to its slot, and the slot's link."""
     state, _ = begun(links=("net", "dio"))
@@ -253,6 +245,7 @@ def found_in_slot():
 def test_duplicate_counts_as_silent_only_after_a_read_of_the_slot_has_shown_that():
     """While the disk hangs, the duplicate may write there unseen."""
     state, slot = found_in_slot()
+    assert rule(state) == "T1"
     state, _ = step(state, OwnSlotUnchanged(slot), NOW + 1.5)
     state, _ = run(state, 5 * TIMEOUT_S)
     assert rule(state) == "T1"

@@ -94,7 +94,7 @@ def test_silent_node_is_fenced_before_its_service_starts_locally():
     assert asked(effects) == []
     assert started(effects) == []
     state, effects = after_answer(state, question, is_off=True)
-    assert started(effects) == ["svc1"]
+    assert (started(effects), only(effects, fx.CancelFencing)) == (["svc1"], [])
     assert state.peers["deb2"].confirmed_dead
 
 
@@ -275,25 +275,12 @@ def test_fence_result_received_while_local_node_was_stalled_starts_no_service():
     assert not state.peers["deb2"].confirmed_dead
 
 
-def test_fence_request_is_cancelled_when_operator_confirms_node_dead():
+def test_confirmed_death_cancels_the_fence_request_and_permits_the_takeover():
     state, question = wait_for_question(node())
     vouched = PeerConfirmedDead(1, "deb2", "root", "I pulled its plug")
     _state, effects = step(state, vouched, state.step_at + 0.1)
-    assert only(effects, fx.CancelFencing) == [fx.CancelFencing(question.token, "deb2")]
-
-
-def test_completed_fence_request_is_not_cancelled():
-    state, question = wait_for_question(node())
-    _state, effects = after_answer(state, question, is_off=True)
-    assert only(effects, fx.CancelFencing) == []
-
-
-def test_operator_confirming_node_dead_allows_takeover_without_fence_device():
-    state, _question = wait_for_question(node())
-    _state, effects = step(
-        state, PeerConfirmedDead(1, "deb2", "root", "I pulled its plug"), state.step_at + 0.1
-    )
     assert started(effects) == ["svc1"]
+    assert only(effects, fx.CancelFencing) == [fx.CancelFencing(question.token, "deb2")]
 
 
 @pytest.mark.parametrize(

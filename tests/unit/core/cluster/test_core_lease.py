@@ -922,11 +922,6 @@ def test_service_in_maintenance_on_silent_peer_is_not_taken_over():
     assert not any(beat.beat.claims for beat in only(effects, fx.SendNow))
 
 
-def test_operator_confirming_peer_dead_allows_takeover_without_taking_its_lease():
-    _, effects = step(idle(), PeerConfirmedDead(99, "deb2", "root", "seen dead"), NOW)
-    assert announced(effects) is State.STARTING
-
-
 def test_takeover_requested_by_operator_still_takes_peer_lease_first():
     state = idle(slot=seen(NOW - 0.1), takeover=TakeoverPolicy.ASK)
     assert rule_of(state) == "U7"

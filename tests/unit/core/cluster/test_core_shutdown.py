@@ -81,6 +81,7 @@ def test_daemon_restart_announces_grace_period_and_leaves_services_running():
     assert only(effects, fx.RunAction) == []
     assert only(effects, fx.Exit) == []
     assert state.instances["svc1"].state is State.STARTED
+    assert sent(step(state, Ticked(), NOW + 1.0)[1]).restarting_for_s == 60.0, "each heartbeat repeats it"
 
 
 def test_restarting_daemon_exits_once_peer_acknowledges_grace_period():
@@ -151,12 +152,6 @@ def test_second_shutdown_request_gets_reply_that_daemon_is_already_stopping():
     after, effects = ask(state, StopKind.LEAVE, 100)
     assert after.phase is state.phase
     assert [(reply.command_id, reply.code) for reply in only(effects, fx.Reply)] == [(100, ExitCode.UNKNOWN)]
-
-
-def test_every_heartbeat_during_daemon_restart_repeats_grace_period():
-    state, _ = ask(node(make_instance(State.STARTED)), StopKind.RESTART)
-    _, effects = step(state, Ticked(), NOW + 1.0)
-    assert sent(effects).restarting_for_s == 60.0
 
 
 # -- leave -----------------------------------------------------------------------------------

@@ -12,16 +12,16 @@ from opensvc_hb.sim.cluster.world import World
 from tests.core_builders import TIMEOUT_S, make_config
 
 
-def two_nodes(links=("net",)):
+def two_nodes(links=("net",), nature=None):
     """Both nodes booted and hearing each other, the service running on deb1."""
-    world = World((make_config("deb1", links), make_config("deb2", links)))
+    world = World((make_config("deb1", links), make_config("deb2", links)), nature)
     for node in world.hosts:
         world.boot(node)
     world.run(1.0)
     for node in ("deb1", "deb2"):
         world.command(node, "svc1", Verb.UNFREEZE)
         world.run(2.0)
-    assert world.state("deb1", "svc1") == "STARTED"
+    assert (world.state("deb1", "svc1"), world.nodes_running("svc1")) == ("STARTED", ["deb1"])
     return world
 
 
@@ -214,16 +214,7 @@ def test_simulation_observer_is_called_before_and_after_effects_of_each_step():
 
 def leased(nature=None):
     """Two nodes with a network and a shared disk, the service running on deb1."""
-    links = ("net", "dio")
-    world = World((make_config("deb1", links), make_config("deb2", links)), nature)
-    for node in world.hosts:
-        world.boot(node)
-    world.run(1.0)
-    for node in ("deb1", "deb2"):
-        world.command(node, "svc1", Verb.UNFREEZE)
-        world.run(2.0)
-    assert world.nodes_running("svc1") == ["deb1"]
-    return world
+    return two_nodes(("net", "dio"), nature)
 
 
 def test_simulated_guardian_process_stops_services_when_daemon_hangs():

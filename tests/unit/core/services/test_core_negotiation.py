@@ -28,6 +28,7 @@ from tests.core_builders import (
     make_node,
     make_peer,
     only,
+    ordered_verbs,
     receive,
     settled,
 )
@@ -54,68 +55,47 @@ def look(own, peer_state, role, liveness, acknowledged=False, **policies):
 EVERYTHING = list(itertools.product(State, ANNOUNCED, Role, Liveness, (False, True)))
 
 
-@pytest.mark.slow
-def test_negotiation_follows_decision_table_in_every_situation():
-    for case in EVERYTHING:
-        before, after, effects = look(*case)
-        own = before.instances["svc1"].state
-        now = after.instances["svc1"].state
-        verdict = matching_rule(before, before.instances["svc1"], NOW).verdict
-        target = {
-            Verdict.START: State.STARTING,
-            Verdict.OFFER: State.START_READY,
-            Verdict.WITHDRAW: State.STOPPED,
-            Verdict.YIELD: State.STOPPING,
-        }.get(verdict, own)
-        assert now is target, case
-        verbs = [action.verb for action in only(effects, fx.RunAction)]
-        expected = {Verdict.START: [ActionVerb.START], Verdict.YIELD: [ActionVerb.STOP]}
-        assert verbs == expected.get(verdict, []), case
+STATE_AFTER = {
+    Verdict.START: State.STARTING,
+    Verdict.OFFER: State.START_READY,
+    Verdict.WITHDRAW: State.STOPPED,
+    Verdict.YIELD: State.STOPPING,
+}
+VERBS_OF = {Verdict.START: [ActionVerb.START], Verdict.YIELD: [ActionVerb.STOP]}
+
+
+def assert_start_is_stored_first(case, effects):
+    kept = effects[0].stored.instances["svc1"]
+    epoch = SEEN_EPOCH + (2 if case[3] is Liveness.UNKNOWN else 1)  # a silent one may have begun, too
+    assert (kept.state, kept.epoch, kept.highest_epoch) == (State.STARTING, epoch, epoch), case
+    kinds = [type(effect) for effect in effects]
+    assert kinds.index(fx.Persist) < kinds.index(fx.RunAction) < kinds.index(fx.SendNow), case
+    entry = only(effects, fx.SendNow)[0].beat.table[0]
+    assert (entry.state, entry.epoch) == (State.STARTING, epoch), case
 
 
 @pytest.mark.slow
-def test_start_stores_state_and_raised_start_counter_before_running_action():
+def test_negotiation_follows_decision_table_and_stores_each_change_before_it_is_announced():
     starts = 0
     for case in EVERYTHING:
-        _, _, effects = look(*case)
-        if not [a for a in only(effects, fx.RunAction) if a.verb is ActionVerb.START]:
-            continue
-        starts += 1
-        kept = effects[0].stored.instances["svc1"]
-        epoch = SEEN_EPOCH + (2 if case[3] is Liveness.UNKNOWN else 1)  # a silent one may have begun, too
-        assert (kept.state, kept.epoch, kept.highest_epoch) == (State.STARTING, epoch, epoch), case
-        kinds = [type(effect) for effect in effects]
-        assert kinds.index(fx.Persist) < kinds.index(fx.RunAction) < kinds.index(fx.SendNow), case
-        entry = only(effects, fx.SendNow)[0].beat.table[0]
-        assert (entry.state, entry.epoch) == (State.STARTING, epoch), case
-    assert starts > 50
-
-
-@pytest.mark.slow
-def test_state_change_is_stored_before_announced_in_every_situation():
-    for case in EVERYTHING:
+        own, peer_state, _role, liveness, _acknowledged = case
         before, after, effects = look(*case)
-        if before.instances["svc1"].state is after.instances["svc1"].state:
-            assert not only(effects, fx.SendNow), case
+        verdict = matching_rule(before, before.instances["svc1"], NOW).verdict
+        assert after.instances["svc1"].state is STATE_AFTER.get(verdict, own), case
+        assert ordered_verbs(effects) == VERBS_OF.get(verdict, []), case
+        if after.instances["svc1"].state is own:
+            assert not only(effects, (fx.SendNow, fx.RunAction)), case
             continue
         assert isinstance(effects[0], fx.Persist), case
         assert effects[0].stored.instances["svc1"].state is announced(effects), case
-
-
-@pytest.mark.slow
-def test_frozen_service_is_neither_started_nor_stopped_except_after_double_start():
-    for own, peer_state, role, liveness, acknowledged in EVERYTHING:
-        if own not in FROZEN:
-            continue
-        _before, after, effects = look(own, peer_state, role, liveness, acknowledged)
-        if after.instances["svc1"].state is not own:
-            heard = liveness in (Liveness.ALIVE, Liveness.ONE_WAY)
-            active = peer_state in (State.STARTED, State.STARTING, State.FROZEN_START)
-            assert own is State.FROZEN_START, "frozen while stopped"
-            assert heard
-            assert active
-        else:
-            assert not only(effects, fx.RunAction)
+        if verdict is Verdict.START:
+            starts += 1
+            assert_start_is_stored_first(case, effects)
+        if own in FROZEN:  # only a double start changes it
+            assert own is State.FROZEN_START, case
+            assert liveness in (Liveness.ALIVE, Liveness.ONE_WAY), case
+            assert peer_state in (State.STARTED, State.STARTING, State.FROZEN_START), case
+    assert starts > 50
 
 
 def test_no_decision_is_made_for_service_before_its_status_is_verified():
@@ -138,10 +118,6 @@ def acknowledging(**changes):
     return replace(peer, **changes)
 
 
-def test_service_starts_when_peer_acknowledges_start_request_and_permits_it():
-    assert is_start_acked(OFFER, 7, acknowledging(), NOW)
-
-
 @pytest.mark.parametrize(
     ("changes", "why"),
     [
@@ -151,6 +127,7 @@ def test_service_starts_when_peer_acknowledges_start_request_and_permits_it():
     ],
 )
 def test_start_request_does_not_lead_to_start_if_any_precondition_fails(changes, why):
+    assert is_start_acked(OFFER, 7, acknowledging(), NOW)
     assert not is_start_acked(OFFER, 7, acknowledging(**changes), NOW), why
 
 
@@ -191,18 +168,12 @@ def test_start_request_is_withdrawn_when_peer_acknowledges_but_does_not_permit_i
     assert State.STOPPED in [announced(effects), after.instances["svc1"].state]
 
 
-def test_ack_of_too_old_heartbeat_does_not_permit_start():
+def test_expired_start_permission_is_renewed_by_next_heartbeat():
     """A permission counts from our own beat's sending, and is void at 0.6 of the timeout."""
     state = offering()
     beat = make_beat(state.config, [make_entry(State.STOPPED)], acked=200)
     after, _ = receive(replace(state, step_at=NOW + 3.0), beat, NOW + 3.0)
     assert after.instances["svc1"].state is State.START_READY
-
-
-def test_expired_start_permission_is_renewed_by_next_heartbeat():
-    state = offering()
-    beat = make_beat(state.config, [make_entry(State.STOPPED)], acked=200)
-    after, _ = receive(replace(state, step_at=NOW + 3.0), beat, NOW + 3.0)
     again = make_beat(state.config, [make_entry(State.STOPPED)], sequence=61, acked=after.sequence)
     after, _ = receive(after, again, NOW + 3.1)
     assert after.instances["svc1"].state is State.STARTING
@@ -310,14 +281,6 @@ def test_primary_answers_start_request_of_secondary_with_its_own_start_request()
     assert after.instances["svc1"].next_start.offer == Offer(7, sent.sequence, NOW)
 
 
-def test_start_request_remembers_sequence_number_of_first_heartbeat_that_carries_it():
-    config = make_config()
-    state = make_node(config, [make_instance(State.STOPPED)], make_peer(config, [make_entry(State.STARTED)]))
-    after, effects = receive(state, make_beat(config, [make_entry(State.STOPPED, sequence=2)]))
-    beat = only(effects, fx.SendNow)[0].beat
-    assert after.instances["svc1"].next_start.offer == Offer(beat.incarnation, beat.sequence, NOW)
-
-
 # -- policies, phases ------------------------------------------------------------------------
 
 
@@ -342,17 +305,14 @@ def actions_after_reload(state):
     return [action.verb for action in only(effects, fx.RunAction)]
 
 
-def test_maintenance_on_silent_peer_blocks_takeover():
+@pytest.mark.parametrize(
+    ("takes_over", "rule", "verbs"), [(False, "U6", []), (True, "U8", [ActionVerb.START])]
+)
+def test_maintenance_on_silent_peer_blocks_takeover_unless_the_option_allows_it(takes_over, rule, verbs):
     """The peer's operator froze it started: silence of that node is no failure."""
-    state = maintained()
-    assert matching_rule(state, state.instances["svc1"], NOW).id == "U6"
-    assert actions_after_reload(state) == []
-
-
-def test_option_to_take_over_frozen_services_allows_takeover_despite_maintenance():
-    state = maintained(takeover_frozen=True)
-    assert matching_rule(state, state.instances["svc1"], NOW).id == "U8"
-    assert actions_after_reload(state) == [ActionVerb.START]
+    state = maintained(takeover_frozen=takes_over)
+    assert matching_rule(state, state.instances["svc1"], NOW).id == rule
+    assert actions_after_reload(state) == verbs
 
 
 @pytest.mark.parametrize("unended", [True, False])

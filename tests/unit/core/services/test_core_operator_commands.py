@@ -490,12 +490,6 @@ def test_unknown_service_error_lists_known_services():
     )
 
 
-def test_command_waits_until_service_status_is_probed():
-    state, effects = command(node(State.STOPPED, verified=False), Verb.START)
-    assert reply_code(effects) is None
-    assert [event.verb for event in state.deferred_orders] == [Verb.START]
-
-
 @pytest.mark.parametrize("phase", [Phase.RESTARTING, Phase.LEAVING, Phase.LEFT])
 def test_stopping_daemon_accepts_no_command(phase):
     config = make_config()

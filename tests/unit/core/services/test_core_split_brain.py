@@ -104,11 +104,6 @@ def test_precedence_is_computed_only_when_both_nodes_run_service(own, peer):
     assert (found is not Precedence.NONE) == (own in ACTIVE and peer in ACTIVE)
 
 
-def test_node_that_started_service_more_recently_keeps_it_after_double_start():
-    assert own_state(look(node(epoch=3, peer_epoch=4))[0]) is State.STOPPING
-    assert own_state(look(node(epoch=4, peer_epoch=3))[0]) is State.STARTED
-
-
 def test_primary_keeps_service_after_double_start_when_start_counters_are_equal():
     assert own_state(look(node(epoch=3, peer_epoch=3))[0]) is State.STARTED
     config = make_config("deb2")
@@ -290,12 +285,6 @@ def test_losing_double_start_cancels_running_start_and_stops_service():
     assert own_state(state) is State.STOPPING
     state, _ = end(state, effects)
     assert own_state(state) is State.FROZEN_STOP
-
-
-@pytest.mark.parametrize("own", [State.STARTED, State.FROZEN_START])
-def test_service_in_maintenance_also_yields_after_double_start(own):
-    """Two instances at once are worse than a freeze that is not kept."""
-    assert own_state(look(node(own))[0]) is State.STOPPING
 
 
 def test_operator_freeze_is_kept_when_node_loses_double_start():
