@@ -13,7 +13,6 @@ worker `fences`; each request as an errand.
 """
 
 import logging
-import subprocess
 import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -155,7 +154,7 @@ class FenceManager(Worker):
             if cancel is not None:
                 cancel.cancel()
             return
-        cancel = self._cancel_tokens[effect.token] = CancelToken(subprocess.Popen.terminate)
+        cancel = self._cancel_tokens[effect.token] = CancelToken(lambda process: process.terminate())
         self.run_errand(f"fence-{effect.node}", partial(self._run_request, effect, cancel))
 
     def _run_request(self, effect: fx.FenceNode, cancel_token: CancelToken) -> None:
