@@ -9,7 +9,6 @@ from opensvc_hb.linux.process.table import SYSTEM_PATH
 
 
 def findings_of(severity: Severity, messages: Iterable[str], keyword: str = "") -> list[Finding]:
-    """Return a finding for each message that is not empty."""
     return [Finding(message, severity=severity, keyword=keyword) for message in messages if message]
 
 

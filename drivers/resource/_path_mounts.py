@@ -25,7 +25,6 @@ class PathMounts(NamedTuple):
 
 
 def locate(context: ResourceContext, path: str, proc_path: Path = Path("/proc")) -> PathMounts:
-    """Resolve a path, and find the service's file systems that it lies on."""
     mounts = read_mounts(proc_path)
     mount_points = frozenset(mount.mount_point for mount in mounts)
     resolved_path = real_path(path, mount_points)
@@ -58,7 +57,6 @@ def sibling_mounts_of(context: ResourceContext, rid: str, mounts: Sequence[Mount
 
 
 def fs_mounts(resources: Sequence[Resource]) -> Iterator[tuple[Resource, str]]:
-    """Yield each file system with its configured mount point."""
     for resource in resources:
         if resource.group == "fs" and resource.options.get("mnt"):
             yield resource, str(resource.options["mnt"])

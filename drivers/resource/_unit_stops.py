@@ -41,7 +41,6 @@ def status_after_end(resource: Resource, unit: Unit) -> Status:
 
 
 def _explain_stop(resource: Resource, unit: Unit) -> None:
-    """Tell an upgrade's stop from a person's."""
     packager = busy_packager()
     if packager:
         resource.say_stopped(packager)

@@ -26,17 +26,14 @@ def last_error() -> OSError:
 
 
 def pidfd_open(pid: int) -> int:
-    """Return a descriptor of a process."""
     return _checked(libc().syscall(_SYS_PIDFD_OPEN, pid, 0))
 
 
 def pidfd_send_signal(pidfd: int, signum: int) -> None:
-    """Signal the process of a descriptor."""
     _checked(libc().syscall(_SYS_PIDFD_SEND_SIGNAL, pidfd, signum, None, 0))
 
 
 def memfd_create(name: str) -> int:
-    """Return a descriptor of a new file in memory."""
     return _checked(libc().memfd_create(name.encode(), _MFD_CLOEXEC))
 
 

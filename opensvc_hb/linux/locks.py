@@ -22,14 +22,12 @@ _POLL_MAX_S = 0.25
 
 
 def open_lock(path: str | Path, mode: int = os.O_RDWR) -> int:
-    """Open or create a lock file, and restrict it to its owner."""
     lock_fd = os.open(path, mode | os.O_CREAT | os.O_CLOEXEC, OWNER_ONLY)
     restrict_to_owner(lock_fd)
     return lock_fd
 
 
 def open_lock_in_new_folder(path: str | Path, mode: int = os.O_RDWR) -> int:
-    """Open a lock file like `open_lock`, and create its folder if that is missing."""
     try:
         return open_lock(path, mode)
     except FileNotFoundError:
@@ -48,7 +46,6 @@ def open_existing(path: str | Path) -> int | None:
 
 
 def restrict_to_owner(lock_fd: int) -> None:
-    """Make a file unreadable for everybody but its owner."""
     if stat.S_IMODE(os.fstat(lock_fd).st_mode) != OWNER_ONLY:
         with contextlib.suppress(OSError):  # fchmod fails on another user's file or a read-only disk
             os.fchmod(lock_fd, OWNER_ONLY)

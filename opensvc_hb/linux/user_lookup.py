@@ -59,7 +59,6 @@ def uid_of(name: str) -> int:
 
 
 def user_name(uid: int) -> str:
-    """Return a user's name, or `uid N` if the lookup fails."""
     try:
         return str(_look_up("uid", uid, lambda: pwd.getpwuid(uid).pw_name))
     except (KeyError, LookupTimedOutError):

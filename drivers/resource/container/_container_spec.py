@@ -82,7 +82,6 @@ class ContainerSpec:
         return f"run_command is one argument in SVC.env, and no program has that name: {remedy}: {failure}"
 
     def _command_differs(self, container: Container) -> bool:
-        """Tell whether the container's command differs from `run_command` as it is split now."""
         try:
             return bool(self.command and container.command) and container.command != self.command_args
         except ActionError:

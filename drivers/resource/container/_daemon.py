@@ -364,7 +364,6 @@ class PrivateDaemon:
         return log_fd
 
     def _exit_reason(self) -> str:
-        """Return the line of the log that says why the daemon ended."""
         log_text = bytes_of(self.paths.log).decode(errors="replace")
         log_lines = [line.strip() for line in log_text.splitlines() if line.strip()]
         error_lines = [line for line in log_lines if _is_error_line(line)]
@@ -413,7 +412,6 @@ def program_path(program: str) -> str:
 
 
 def _with_system_path(base_env: Mapping[str, str]) -> dict[str, str]:
-    """Return the environment `base_env` with the system's program directories added to PATH."""
     path_dirs = dict.fromkeys((*base_env.get("PATH", "").split(":"), *SYSTEM_PATH.split(":")))
     return {**base_env, "PATH": ":".join(folder for folder in path_dirs if folder)}
 

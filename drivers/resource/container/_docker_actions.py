@@ -110,7 +110,6 @@ class DockerActions(Resource):
     # -- start ------------------------------------------------------------------------------------
 
     def ask_ahead(self) -> None:
-        """Preload the private daemon's programs into the page cache."""
         if self.daemon is not None:
             read_ahead((CONTAINERD, self.daemon.program, "runc", "containerd-shim-runc-v2", "docker"))
 
@@ -321,7 +320,6 @@ class DockerActions(Resource):
     # -- the docker client --------------------------------------------------------------------------
 
     def client_command(self, arguments: tuple[str, ...]) -> tuple[str, ...]:
-        """Return a docker client command line that addresses this container's daemon."""
         return (self._client_program, "-H", self.engine.url, *arguments)
 
     def prepare_client(self) -> None:
@@ -332,7 +330,6 @@ class DockerActions(Resource):
 
     @property
     def _client_program(self) -> str:
-        """`docker_exe` if it is given, else docker.io if it exists, else docker."""
         docker_exe = str(self.context.default("docker_exe") or "")
         return docker_exe or ("docker.io" if program_path("docker.io") else "docker")
 

@@ -122,7 +122,6 @@ def _is_message(first_byte: bytes, stream: BufferedReader) -> bool:
 
 
 def relay(client: socket.socket, bus_path: str, prefix: bytes) -> None:
-    """Serve one connection until either side closes it."""
     with client, socket.socket(socket.AF_UNIX) as bus:
         try:
             bus.connect(bus_path)

@@ -88,7 +88,6 @@ def _path_fact(bind: Bind, container_name: str, is_nodes_own: bool) -> Fact:
 
 
 def hardware_facts(context: ResourceContext, containers: Sequence[StoredContainer]) -> Iterator[Fact]:
-    """Yield the devices, and the addresses that belong to this node and not to a service."""
     for stored in filter(lambda each: each.is_deployed, containers):
         for device in stored.devices:
             advice = f"{stored.name} does not start without it: connect it to each node"

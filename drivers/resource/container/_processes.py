@@ -65,7 +65,6 @@ class EngineProcesses:
         self._container_ids = container_ids  # the containers that were started for the service
 
     def find(self) -> tuple[EngineProcess, ...]:
-        """Return the living processes in the order in which they are to be killed."""
         processes = {pid: proc for pid, proc in list_processes().items() if proc.alive and pid != os.getpid()}
         role_by_pid = self._find_roles(list(processes))
         children_by_pid: dict[int, list[int]] = {}

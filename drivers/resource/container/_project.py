@@ -221,7 +221,6 @@ class Project(Containers):
         return volumes
 
     def _mount_points(self) -> set[str]:
-        """Return the mount points of the service that are in use."""
         declared_points: set[str] = set()
         for resource in self._context.service_resources():
             holdings = resource.holds() if resource.group == "fs" else ()

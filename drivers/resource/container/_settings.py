@@ -144,7 +144,6 @@ def _choose_store(conf: dict[str, Any], args: list[str], stores: Mapping[str, bo
 
 
 def stop_grace_s(settings_path: str) -> int:
-    """Return the default stop timeout of containers from a daemon's configuration file."""
     try:
         return int(_read_daemon_json(settings_path).get(STOP_TIMEOUT_KEY, 10))
     except (TypeError, ValueError):

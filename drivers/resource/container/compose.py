@@ -212,7 +212,6 @@ class ComposeProject(ExternallyManagedResource):
         )
 
     def _usual_name(self) -> str:
-        """Return the name that compose itself gives the project."""
         compose = self.managed.compose
         if self._has_its_files():
             return str(replace(compose, project="").config()["name"])

@@ -239,7 +239,6 @@ class DockerHost(ExternallyManagedResource):
         return facts
 
     def _version_facts(self) -> Iterator[Fact]:
-        """Yield the version of a dockerd that no package has installed."""
         program = program_path("dockerd")
         if program and not is_below(os.path.realpath(program), ("/usr/bin", "/usr/sbin")):
             version = self.context.run([program, "--version"], QUERY_S).stdout.strip()

@@ -153,7 +153,6 @@ class Machine(ExternallyManaged):
         return self.is_off and self.reason in _MAYBE_MOVED_REASONS and self._started_flag.exists()
 
     def set_started(self, started: bool) -> None:
-        """Record that the machine was started here, or remove that record."""
         if started:
             self._started_flag.write("")
         else:
@@ -168,7 +167,6 @@ class Machine(ExternallyManaged):
             raise ManagerError(f"virsh start {self.name}: {result.error_text}")
 
     def order_stop(self) -> None:
-        """Ask the guest to shut down."""
         result = self.virsh("shutdown", self.virsh_id, limit_s=COMMAND_LIMIT_S)
         if result.status != 0:
             raise ManagerError(f"virsh shutdown {self.name}: {result.error_text}")
@@ -241,7 +239,6 @@ class KvmMachine(ExternallyManagedResource):
         return max(files, key=lambda file: file.stat().st_mtime_ns, default=self._xml_copy)
 
     def start(self) -> None:
-        """Start the machine, and save a copy of its definition."""
         super().start()
         self.managed.set_started(started=True)
         self._fw_sync.mark_current()
@@ -256,7 +253,6 @@ class KvmMachine(ExternallyManagedResource):
         return (Holding(HoldingKind.MACHINE, self.managed.name),)
 
     def remind(self) -> None:
-        """Send the firmware files if the running machine has changed them."""
         until = boottime() + SEND_LIMIT_S
         self._fw_sync.send(self._nvram_files(), until, lambda: self.managed.query().state is ReportedState.UP)
 

@@ -151,7 +151,6 @@ class ManagedContainer(ExternallyManaged):
         return ManagerReply(ReportedState.DOWN, f"it is {podman_state} ({exit_code})" if exit_code else "")
 
     def processes(self) -> tuple[Process, ...]:
-        """Return the container's processes, including its monitor process."""
         ids = self._container_ids()
         return tuple(process.process for process in EngineProcesses("", "", ids).find()) if ids else ()
 

@@ -36,7 +36,6 @@ class DiskView:
 
     @property
     def unregistered_paths(self) -> tuple[PathView, ...]:
-        """The paths that answer, and on which this node is not registered."""
         return tuple(path for path in self.live_paths if not path.is_registered)
 
     @property

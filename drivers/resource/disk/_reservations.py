@@ -115,7 +115,6 @@ class Reservations:
         self._commands(disk).reserve(disk)
 
     def release(self, disk: ReservableDisk, view_before: DiskView) -> None:
-        """Release the reservation, and unregister this node's current ports."""
         if not view_before.has_registration:
             return
         try:

@@ -83,7 +83,6 @@ class DiskLoop(Resource):
         return tuple(f"{device} bound to {self.file}" for device in self._bound_after_wait())
 
     def stop(self) -> None:
-        """Unmount what is mounted from the loop devices, then release them."""
         devices = loop_devices_of(self.file, self.sys_path)
         if not devices:
             self.context.info(f"{self.file} is already down")

@@ -47,7 +47,6 @@ _RUNNING_STATES = frozenset({"clean", "active", "active-idle", "write-pending", 
 
 
 def parse_uuid(text: str) -> str:
-    """Validate an array's UUID as `mdadm --detail` shows it, and return it in lower case."""
     if not _ARRAY_UUID.fullmatch(text.lower()):
         raise ValueError(f"'{text}' is not the UUID of an array: mdadm --detail DEVICE shows it")
     return text.lower()
@@ -127,7 +126,6 @@ class DiskMd(Resource):
             yield Finding(problem_text, "", Severity.WARNING, "uuid")
 
     def reservable_disks(self) -> tuple[str, ...]:
-        """Return the array's device if it is assembled, otherwise its member disks."""
         name, array_state = self._name_and_state()
         if array_state not in _ABSENT_STATES:
             return (f"/dev/{name}",)
@@ -208,7 +206,6 @@ class DiskMd(Resource):
         return text_of(self.sys_path / "block" / name / "md" / attribute)
 
     def _settings(self) -> tuple[Path, str]:
-        """Return the path and text of the first mdadm.conf that exists."""
         for path in self.configuration:
             if path.exists():
                 return path, path.read_text(errors="replace")

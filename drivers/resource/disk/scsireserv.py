@@ -92,7 +92,6 @@ class DiskScsireserv(Resource):
 
     @property
     def label(self) -> str:
-        """The names of the disks if they are known, otherwise of the protected resource."""
         if self._found_disks is None:
             return f"disks of {self.guarded_resource.rid}"
         return ", ".join(disk.device for disk in self._found_disks.disks) or NO_DISK_LABEL

@@ -125,7 +125,6 @@ class DiskVg(Resource):
         return status
 
     def findings(self, occasion: Occasion) -> Iterator[Finding]:
-        """Report what prevents a start, and any activation of the group outside the service."""
         yield from super().findings(occasion)
         if occasion is Occasion.STANDBY:
             yield from findings_of(Severity.ERROR, [self._standby_obstacle()], "vgname")
@@ -265,7 +264,6 @@ class DiskVg(Resource):
         return any(sibling.type_name not in (self.type_name, "disk.scsireserv") for sibling in disks)
 
     def _standby_obstacle(self) -> str:
-        """Return why this spare node cannot read the group."""
         if self._gets_disks_at_start():
             return ""
         # The status may not have run, or only for another object of this resource.
@@ -367,7 +365,6 @@ class DiskVg(Resource):
             self.context.warning(f"{self.name}: not active: {', '.join(inactive_lvs)}")
 
     def _roll_back(self) -> None:
-        """After a failed start, try to deactivate the group and remove our tag."""
         try:
             self._deactivate()
             if self.tag in self._require_group().tags:

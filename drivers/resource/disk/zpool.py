@@ -88,7 +88,6 @@ class DiskZpool(Resource):
         return (f"pool {self.name}",) if self._state() else ()
 
     def findings(self, occasion: Occasion) -> Iterator[Finding]:
-        """Report if ZFS or the pool is missing, or if multihost protection is off."""
         yield from super().findings(occasion)
         if not occasion.is_thorough:
             return

@@ -149,7 +149,6 @@ class DeviceFileSystem(FileSystem):
         ]
 
     def _release_device(self, old_mounts: Sequence[Mount]) -> None:
-        """Unmount the device in other namespaces, and end the users of its files."""
         is_own = self.own_mount_test(())
         unmounter = self.unmounter()
         unmounter.unmount_elsewhere(lambda mount: is_own(mount) and self.is_our_subtree(mount, old_mounts))
@@ -222,7 +221,6 @@ class DeviceFileSystem(FileSystem):
         return disk_at(self.device_path(), self.sys_path)
 
     def _other_disk_warning(self) -> str:
-        """Return a message if `dev` is known not to be the disk on which the service last ran."""
         last = self._memory.last_disk()
         if last is None or mounts_at(self.mounts(), self.mnt):
             return ""
@@ -254,7 +252,6 @@ class DeviceFileSystem(FileSystem):
             yield from findings_of(Severity.ERROR, [self._unreachable_warning()], "dev")
 
     def _unreachable_warning(self) -> str:
-        """Return a message if this spare node could not use the disk."""
         disk = self._disk()
         if disk is None:
             return ""
@@ -311,7 +308,6 @@ class DeviceFileSystem(FileSystem):
         return [Fact(kind, self.rid, str(value), fix, must_match=True) for kind, value, fix in fact_rows]
 
     def _danger_texts(self) -> tuple[str, ...]:
-        """Report system mounts of the disk or on our mount point, hidden uses, and an ambiguous name."""
         messages = [
             f"{mount.location} has this node mount {mount.source} on {mount.mount_point} by itself, "
             f"also while another node has the service: {mount.remedy}"
@@ -336,7 +332,6 @@ class DeviceFileSystem(FileSystem):
         return len(set(paths)) == 1
 
     def _is_our_disk(self, source: str) -> bool:
-        """Tell whether `source`, a path or a tag, names the same device as `dev`."""
         name = disk_name(source)
         own_path = self.device_path()
         if mapper_path(source) == mapper_path(self.dev) or (name is not None and name == disk_name(self.dev)):
@@ -412,11 +407,9 @@ class DeviceFileSystem(FileSystem):
         return self.device_path() or ""
 
     def _busy_devices(self) -> dict[str, str]:
-        """During a stop, return the devices that are still in exclusive use, by device number."""
         return DeviceProbe(is_claimed, self.proc_path, self.sys_path).claimed(self._path_to_release())
 
     def _uses(self, claim_test: Callable[[str], bool]) -> tuple[str, ...]:
-        """Return a message for each device of the file system that is still in use, naming its users."""
         probe = DeviceProbe(claim_test, self.proc_path, self.sys_path)
         return wait_for_release(lambda: probe.uses(self._path_to_release()))
 
@@ -440,7 +433,6 @@ class DeviceFileSystem(FileSystem):
         return [f"{self.mnt} is not mounted, but {use}: {advice}" for use in uses]
 
     def _hang_message(self, mount: Mount) -> str:
-        """Return a message if the device has pending requests and completes none for `hung_s`."""
         count = stuck_requests(self.sys_path / "dev/block" / mount.device, self.hung_s)
         return f"{mount.source} does not answer: {count} requests wait for {self.hung_s:g} s" if count else ""
 
@@ -467,7 +459,6 @@ class DeviceFileSystem(FileSystem):
         return self._cache[1]
 
     def _clone_warning(self) -> str:
-        """Return a message if several disks have the name in `dev` and nothing is mounted here."""
         disks = self._find_disks() if self.is_one_disk else ()
         if len(disks) < 2 or mounts_at(self.mounts(), self.mnt):
             return ""

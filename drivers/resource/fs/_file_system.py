@@ -145,7 +145,6 @@ class FileSystem(Resource):
 
     @property
     def label(self) -> str:
-        """`dev@mnt`, as written."""
         return f"{self.dev}@{self.mnt}"
 
     @property
@@ -301,7 +300,6 @@ class FileSystem(Resource):
         raise ActionError(f"{self.dev} is mounted again and again: {our_mounts[-1].mount_point}")
 
     def own_mount_test(self, mount_list: Sequence[Mount]) -> Callable[[Mount], bool]:
-        """Return a function that recognises mounts of this file system."""
         return self.is_own
 
     def is_own(self, mount: Mount) -> bool:
@@ -372,7 +370,6 @@ class FileSystem(Resource):
 
 
 def _mount_point_findings(path: str, reserve: Path) -> Iterator[Finding]:
-    """Yield why a directory cannot be a mount point."""
     existing_dir = Path(path)
     if existing_dir.is_dir():
         return

@@ -15,7 +15,6 @@ AMPLE_BYTES = 100 << 30  # this much free space is enough on a disk of any size
 
 
 def space_findings(mount: Mount) -> Iterator[Finding]:
-    """Yield at most one finding."""
     resource = _lacking(mount, FULL_PERCENT)
     if resource is not None:
         yield _finding(mount.mount_point, resource, "-i" if resource == "inodes" else "-h")

@@ -92,21 +92,18 @@ class Unmounter:
             mounts = ()  # the next pass rereads the mount table
 
     def unmount_elsewhere(self, is_own_mount: Callable[[Mount], bool]) -> None:
-        """Remove a file system's mounts in the namespaces of other processes."""
         for namespace in read_ns_mounts(self._context, other_namespaces(self._proc_path)):
             root_mounts = [mount for mount in namespace.mounts if is_own_mount(mount)]
             for mount in unmount_order(namespace.mounts, root_mounts):
                 self._force_unmount(mount, namespace)
 
     def kill_users(self, device: str, name: str) -> None:
-        """End the processes that still use a file system that is no longer mounted anywhere."""
         is_holder = device_user_test(device)
         for signum in SIGNAL_SEQUENCE:
             if not self._signal_holders(is_holder, signum, f"{name}, mounted nowhere,"):
                 return
 
     def _force_unmount(self, mount: Mount, namespace: Namespace | None) -> None:
-        """Remove one mount, with more force at each attempt."""
         if self._try_unmount(mount, namespace):
             return
         if namespace is None:  # these steps work by path, and the path may differ in another namespace

@@ -77,7 +77,6 @@ class FsBtrfs(DeviceFileSystem):
         return bool((ids or subvolumes) & mount.options)
 
     def _member_disks(self, path: str) -> frozenset[str]:
-        """Return the device nodes of every disk of the file system that this device is part of."""
         name = os.path.basename(os.path.realpath(path))  # noqa: PTH119
         for devices_dir in (self.sys_path / "fs/btrfs").glob("*/devices"):
             if (devices_dir / name).exists():

@@ -23,7 +23,6 @@ _SECRET_OPTIONS: Mapping[str, tuple[str, Mapping[str, str]]] = {
 
 
 def parse_share(text: str) -> str:
-    """Convert a share in Windows notation, with backslashes, to slashes."""
     return text.replace("\\", "/") if text.startswith("\\\\") else text
 
 
@@ -39,7 +38,6 @@ class FsCifs(NetworkFileSystem):
     keywords = fs_keywords(types, parse_share, names=Names.HOST)
 
     def options_to_mount(self) -> tuple[str, ...]:
-        """Return the mount options, with passwords replaced by the path of a credentials file."""
         option, secret_keys = self._secret_options()
         public = tuple(option for option in self.mount_options if option.partition("=")[0] not in secret_keys)
         return (*public, f"{option}={self._secret_file}") if len(public) < len(self.mount_options) else public

@@ -32,7 +32,6 @@ owner = regex_converter(r"[A-Za-z0-9_][A-Za-z0-9_.@-]*\$?", "is neither a name n
 
 
 def mode(text: str) -> int:
-    """Parse an octal mode, such as 755 or 1777."""
     if not _OCTAL_MODE.fullmatch(text):
         raise ValueError(f"'{text}' is no octal mode, such as 755 or 1777")
     return int(text, 8)
@@ -106,7 +105,6 @@ class FsDirectory(Resource):
         return ()
 
     def stop(self) -> None:
-        """Leave the directory and its content."""
         self.context.info(f"{self.path} stays")
 
     def start(self) -> None:
@@ -135,7 +133,6 @@ class FsDirectory(Resource):
         return _PathInfo(int(stat_fields[0], 16), tuple(stat_fields[1:3]), tuple(stat_fields[3:5]))
 
     def _differences(self, path_info: _PathInfo) -> Iterator[tuple[str, str, str]]:
-        """Yield each keyword that the directory does not match, with the wanted and the actual value."""
         for keyword, actual_names in (("user", path_info.users), ("group", path_info.groups)):
             if self.options.get(keyword) not in (None, *actual_names):
                 yield keyword, str(self.options[keyword]), actual_names[1]

@@ -18,7 +18,6 @@ class FsNfs(NetworkFileSystem):
     required_programs = (("mount.nfs", "nfs-common"),)
 
     def is_own(self, mount: Mount) -> bool:
-        """Tell whether a mount has our path and our server, by name or by address."""
         if mount.fs_type not in self.types:
             return False
         server, path = _split_source(self.dev)

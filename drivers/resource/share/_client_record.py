@@ -158,7 +158,6 @@ class ClientRecord:
 
 
 def _settings(folder: Path, addresses: Sequence[str], hosts_file: Path) -> Mapping[str, str]:
-    """Return the lines of each unit's drop-in."""
     name = addresses[0][:_NAME_CHARS_MAX]
     naming = f"echo {name} >/proc/sys/kernel/hostname && exec rpc.nfsd"
     # sm-notify fails until the node has the address, which comes after the share.

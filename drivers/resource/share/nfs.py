@@ -60,7 +60,6 @@ ClientOptions = tuple[tuple[str, tuple[str, ...]], ...]
 
 
 def clients(text: str) -> ClientOptions:
-    """Parse `client(opt,opt) client(opt)` into clients with their options, in order."""
     client_specs = text.replace("),", ") ").split()
     by_client = {match[1]: match[2] for match in map(_CLIENT_SPEC.fullmatch, client_specs) if match}
     if not client_specs or len(by_client) != len(client_specs):
@@ -69,7 +68,6 @@ def clients(text: str) -> ClientOptions:
 
 
 def parse_share_path(text: str) -> str:
-    """Validate an absolute path without white space, and strip a trailing slash."""
     if not text.startswith("/") or text.split() != [text]:
         raise ValueError(f"'{text}' is not an absolute path without white space")
     return text.rstrip("/") or "/"
@@ -246,7 +244,6 @@ class ShareNfs(Resource):
             self.context.warning("no client can mount it: the NFS server does not run on this node")
 
     def stop(self) -> None:
-        """Remove the exports file, then the exports that `_own_exports` returns."""
         own_exports = self._own_exports()
         if not own_exports:
             self.context.info(f"{self.path} is already down")
@@ -387,7 +384,6 @@ class ShareNfs(Resource):
         return locate(self.context, self.path, self.proc_path)
 
     def _exports_of(self, location: PathMounts) -> tuple[exports.Export, ...]:
-        """Return the exports of the directory, under its configured or its resolved path."""
         paths = (self.path, location.path)
         return tuple(export for export in exports.read_etab(self.etab) if export.path in paths)
 

@@ -185,7 +185,6 @@ class DataCopy:
     # -- mounts ---------------------------------------------------------------------------------
 
     def _own_mounts(self) -> list[str]:
-        """Return the mount points among the copied directories."""
         tops = [os.path.realpath(path) for path in self._sources.paths]
         mounts = {mount.mount_point for mount in read_mounts() if is_below(mount.mount_point, tops)}
         last_names = {b".", *(os.fsencode(Path(path).name) for path in mounts)}
@@ -230,7 +229,6 @@ class DataCopy:
         return set(), path
 
     def _record_of(self, written: set[bytes], own_files: OwnFiles, new_files: set[bytes]) -> AsideRecord:
-        """Set the written files aside."""
         node = self._peer.node
         theirs = {name: own_files.theirs[name] for name in written}
         stores = Stores(self._survey, self._files.databases(theirs))
@@ -277,7 +275,6 @@ class DataCopy:
         return not any(other._has_store() for other in others())
 
     def _has_store(self) -> bool:
-        """Tell whether either node has a database, a git repository or a Maildir."""
         stores = Stores(self._survey, self._files.databases(self._files.describe(self._survey.doomed)))
         return bool(stores.databases or stores.folders)
 

@@ -156,5 +156,4 @@ class Keeper:
         self._writes.note_emptied(self.spared, notes)
 
     def _path(self) -> str:
-        """Name the first spared directory."""
         return self._sources.path_of(self.spared[0]) or " ".join(self._sources.paths)

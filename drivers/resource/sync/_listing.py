@@ -89,7 +89,6 @@ def decode_listing(content: bytes) -> Listing | None:
 
 
 def common_versions(ours: Listing, theirs: Listing) -> Mapping[bytes, Version]:
-    """Return the versions that both nodes have had."""
     if ours.head.follows(theirs.head):
         return theirs.versions
     if theirs.head.follows(ours.head):

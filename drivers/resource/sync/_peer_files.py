@@ -130,7 +130,6 @@ class PeerFiles:
         )
 
     def describe(self, names: Sequence[bytes]) -> dict[bytes, PeerFile]:
-        """Return those of the names that are files or links there."""
         if not names:
             return {}
         answer = self.run(_FILES_SCRIPT, [self._dst], name_list(names), self._unknown)
@@ -148,7 +147,6 @@ class PeerFiles:
         return {name: line.partition(b" ")[0] for name, line in zip(names, lines)}
 
     def databases(self, files: Mapping[bytes, PeerFile]) -> dict[bytes, Database]:
-        """Return those of the files that belong to a database."""
         names = [
             name for name, file in files.items() if file.version.size_bytes >= HEAD_BYTES and not file.is_link
         ]

@@ -117,7 +117,6 @@ class RsyncCopy(SyncResource):
         return Status.UP
 
     def _is_overdue(self, node: str) -> bool:
-        """Tell whether the node's copy is missing or older than `sync_max_delay` minutes."""
         is_frequent = self.is_each_minute and node in self.context.nodes
         usual_min = synchronize.EACH_MINUTE_DELAY_MIN if is_frequent else synchronize.MAX_DELAY_MIN
         delay_min = self.options["sync_max_delay"] or usual_min
@@ -255,7 +254,6 @@ def _escaped(name: bytes) -> bytes:
 
 
 def unescaped(name: bytes) -> bytes:
-    """Decode a name that rsync has printed."""
     return _OCTAL_ESC.sub(lambda code: bytes([int(code[1], 8)]), name)
 
 

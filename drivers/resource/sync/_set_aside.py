@@ -84,7 +84,6 @@ def read_records(var: str, svcname: str, rid: str = "sync#*") -> dict[Path, Asid
 
 
 def note_of(records: Sequence[AsideRecord]) -> CopyNote:
-    """Return the one note about all records of a service."""
     changes = [item for record in records for item in record.changes.items()]
     deleted = [name for name, change in changes if change.is_deletion]
     written = [name for name, change in changes if not change.is_deletion]

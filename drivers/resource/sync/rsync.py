@@ -74,14 +74,12 @@ def parse_excludes(text: str) -> tuple[str, ...]:
 
 
 def refuse_snapshot(text: str) -> bool:
-    """Refuse a true value of `snap`."""
     if boolean(text):
         raise ValueError("snapshots are not available: the files would be copied while they are written")
     return False
 
 
 def parse_bwlimit(text: str) -> int:
-    """Parse a positive number of KiB per second."""
     kib = integer(text)
     if kib <= 0:
         raise ValueError(f"'{text}' is not a positive number of KiB a second")

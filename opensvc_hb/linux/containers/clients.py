@@ -96,7 +96,6 @@ class Client:
         return result.stdout.strip().lstrip("/") or None
 
     def containers_of_image(self, image_id: str) -> list[str]:
-        """Return the names of the running containers that were made from an image."""
         return self._call("ps", f"--filter=ancestor={image_id}", "--format={{.Names}}").stdout.split()
 
     def data_root(self) -> str | None:
@@ -180,11 +179,9 @@ class PodmanClient(Client):
         return self._call("rm", "--force", container)
 
     def remove_of_unit(self, unit: str) -> CommandResult:
-        """Remove the containers that a unit of systemd has made."""
         return self._call("rm", "--force", f"--filter=label=PODMAN_SYSTEMD_UNIT={unit}")
 
     def running(self) -> list[Mapping[str, Any]]:
-        """Return podman's list of the running containers."""
         result = self._call("ps", "--format=json")
         try:
             return list(json.loads(result.stdout or "[]"))

@@ -164,7 +164,6 @@ class Compose:
         return ("env", f"--chdir={self.folder}", *variables, *self.program)
 
     def command(self, *args: str) -> tuple[str, ...]:
-        """Return a command line that runs compose in the project's directory."""
         return (
             *self._prefix,
             *([f"--project-name={self.project}"] if self.project else ()),

@@ -79,7 +79,6 @@ def service_of(container: Container) -> str:
 
 
 def is_one_off(container: Container) -> bool:
-    """Tell whether `compose run` made a container."""
     return container.labels.get(_ONE_OFF, "").lower() == "true"
 
 
@@ -203,7 +202,6 @@ class Containers(ExternallyManaged):
         self.begin_stop(0.0)
 
     def existing(self) -> list[Container]:
-        """Return the containers that exist, whether they run or not."""
         return self._find(self.is_stopping)
 
     def _find(self, is_for_stop: bool) -> list[Container]:
@@ -237,11 +235,9 @@ class Containers(ExternallyManaged):
         return containers
 
     def _affects_state(self, container: Container) -> bool:
-        """Tell whether a container has a part in the state."""
         return not is_one_off(container)
 
     def _missing_among(self, containers: Sequence[Container]) -> list[str]:
-        """Return the services that should have more containers than these."""
         return []
 
     def _is_down(self, container: Container) -> bool:

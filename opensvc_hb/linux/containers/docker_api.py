@@ -71,7 +71,6 @@ class Conversation:
             raise _query_error(error) from error
 
     def request_lines(self, target: str) -> list[Any]:
-        """Send a GET whose answer has a JSON document on each line, and return these documents."""
         http_status, _, body = self._http_request("GET", self._api_path_prefix + target)
         if http_status >= _BAD_REQUEST:
             raise _refusal_error(body)

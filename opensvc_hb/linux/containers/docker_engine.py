@@ -213,12 +213,10 @@ class Engine:
         return list(filter(None, map(self.inspect, ids)))
 
     def unhealthy(self) -> list[Container]:
-        """Return the running containers that fail their health checks."""
         listed = self.select(lambda _name, _labels: True, _health_query("unhealthy"))
         return [container for container in listed if container.health == "unhealthy"]
 
     def networks_in_use(self) -> set[str]:
-        """Return the names of the networks in which a container runs."""
         names: set[str] = set()
         with parsing_docker_reply():
             for row in self._connect(self._query_limit_s).request("GET", "/containers/json") or ():
@@ -226,7 +224,6 @@ class Engine:
         return names
 
     def bridge_addresses(self) -> dict[str, str]:
-        """Return the name of each running container on the default bridge, by its address."""
         names = {}
         with parsing_docker_reply():
             for row in self._connect(self._query_limit_s).request("GET", "/containers/json") or ():
@@ -254,7 +251,6 @@ class Engine:
         )
 
     def data_root(self) -> str:
-        """Return the directory with the daemon's images and volumes."""
         with parsing_docker_reply():
             return str(self._connect(self._query_limit_s).request("GET", "/info")["DockerRootDir"])
 
@@ -265,7 +261,6 @@ class Engine:
             return "" if volume is None else str(volume["Mountpoint"])
 
     def volumes_labelled(self, key: str, value: str) -> list[str]:
-        """Return the names of the volumes with a label."""
         listing = self._connect(self._query_limit_s).request("GET", "/volumes") or {}
         with parsing_docker_reply():
             volumes = listing.get("Volumes") or ()

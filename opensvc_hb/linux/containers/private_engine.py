@@ -107,7 +107,6 @@ class PrivateEngine:
         return [api for api in apis if api.socket_path != SYSTEM_SOCKET]
 
     def is_silent_for(self, limit_s: float) -> bool:
-        """Tell whether the daemon runs, and gives no answer within this time."""
         try:
             for api in self._apis():
                 api.ping(limit_s)

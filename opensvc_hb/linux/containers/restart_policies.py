@@ -16,7 +16,6 @@ _PAUSE_MAX_S = 60.0
 
 
 def restarts_after(policy: str, exit_code: int) -> bool:
-    """Tell whether a restart policy starts a container again that has exited in this way."""
     if policy.startswith("on-failure"):
         return exit_code != 0
     return policy in ("always", "unless-stopped")

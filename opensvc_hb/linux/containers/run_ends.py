@@ -79,7 +79,6 @@ def _apply(ends: dict[str, RunEnd], event: EngineEvent) -> None:
 
 
 def was_docker_stopped(run: Run) -> bool:
-    """Tell whether a person has stopped the unit of the node's docker."""
     unit = Unit("docker.service", run)
     unit.query()
     has_run = unit_ends.time_us(unit.last_properties, "ActiveExit") > 0

@@ -35,7 +35,6 @@ class CheckRecord:
         self._passed_at.try_write(boottime())  # a user may ask for a status
 
     def series(self) -> FailureSeries | None:
-        """Return the recent failures that no pass has followed."""
         series = self._series.read(None)
         if series is None:
             return None

@@ -100,7 +100,6 @@ def judge(former: Activity, activity: Activity, is_silent: bool, is_new: bool = 
 
 
 def extended(series: FailureSeries, activity: Activity, condition: Condition) -> FailureSeries:
-    """Return the series with one more failure."""
     if condition.is_at_work:
         series = series._replace(worked_at=activity.at)
     if condition.is_at_work or condition is Condition.WAITING:

@@ -32,7 +32,6 @@ def write_hangs(runtime: str, svcname: str, hangs: Sequence[Hang]) -> None:
 
 
 def read_hangs(runtime: str, svcname: str) -> list[Hang]:
-    """Return the recent hangs of processes that still exist."""
     recent = (hang for hang in _file(runtime, svcname).read(()) if boottime() < hang.seen_at + VALID_S)
     return [hang for hang in recent if read_pid(hang.server.pid) == hang.server]
 

@@ -249,7 +249,6 @@ class _Pipes:
 
 
 def _write_some(pipe_fd: int, stdin_data: memoryview) -> memoryview:
-    """Write as much as the pipe accepts now, and return the rest."""
     try:
         return stdin_data[os.write(pipe_fd, stdin_data) :]
     except BlockingIOError:

@@ -24,7 +24,6 @@ class KeptProgram:
         self._dismiss = weakref.finalize(self, dismiss, self._process)
 
     def close(self) -> None:
-        """End the program now."""
         self._dismiss()
 
     @property

@@ -45,7 +45,6 @@ class LineSplitter:
         return len(self._partial_line)
 
     def take_partial(self) -> bytes:
-        """Return the incomplete last line, and clear it."""
         partial_line = bytes(self._partial_line)
         self._partial_line.clear()
         return partial_line

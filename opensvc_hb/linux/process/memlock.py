@@ -61,7 +61,6 @@ def lock_all() -> None:
 
 
 def _file_mappings() -> list[tuple[int, int]]:
-    """Return the start and end of each readable mapping of a file."""
     address_ranges = []
     for line in Path("/proc/self/maps").read_text(errors="replace").splitlines():
         address_range, permissions, _offset, _device, inode, *_path = line.split(maxsplit=5)
@@ -72,6 +71,5 @@ def _file_mappings() -> list[tuple[int, int]]:
 
 
 def _is_swapped() -> bool:
-    """Tell whether any page of this process is swapped out."""
     status_text = Path("/proc/self/status").read_text(errors="replace")
     return any(line.startswith("VmSwap:") and line.split()[1] != "0" for line in status_text.splitlines())

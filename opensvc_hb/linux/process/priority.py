@@ -50,8 +50,6 @@ def _try_request(name: str, success_text: str, make_request: Callable[[], None])
 
 
 def make_thread_realtime(priority: int = PRIORITY, thread_id: int = 0) -> Grant:
-    """Give one thread, by default the calling one, round-robin real-time scheduling."""
-
     def set_scheduling() -> None:
         os.sched_setscheduler(thread_id, os.SCHED_RR | os.SCHED_RESET_ON_FORK, os.sched_param(priority))
 
@@ -147,7 +145,6 @@ def _ignores_memlock_limit() -> bool:
 
 
 def protect_from_oom() -> Grant:
-    """Exempt this process and its children from the OOM killer."""
     return _try_request("out-of-memory shield", str(OOM_PROTECTED), lambda: _write_oom_score(OOM_PROTECTED))
 
 
@@ -158,8 +155,6 @@ def become_realtime(priority: int = PRIORITY, before: Sequence[Grant] = ()) -> t
 
 
 def drop_priority() -> tuple[Grant, ...]:
-    """Return to ordinary priority, in a child that works for a service."""
-
     def set_scheduling() -> None:
         os.sched_setscheduler(0, os.SCHED_OTHER, os.sched_param(0))
         os.setpriority(os.PRIO_PROCESS, 0, 0)

@@ -78,5 +78,4 @@ def variable_values(text: str) -> list[str]:
 
 
 def without_words(output: str, words: set[str]) -> str:
-    """Mask the words that `words_of` has returned."""
     return re.sub(_WORD, lambda match: MASK if match[0] in words else match[0], output)

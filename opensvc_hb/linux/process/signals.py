@@ -28,8 +28,6 @@ def signals_deferred() -> Iterator[Callable[[], None]]:
 
 @contextlib.contextmanager
 def raising_on(signum: int, error: type[BaseException]) -> Iterator[None]:
-    """Turn a signal into an exception while the block runs."""
-
     def on_signal(_signum: int, _frame: object) -> None:
         raise error
 
@@ -46,7 +44,6 @@ class Overdue(BaseException):
 
 @contextlib.contextmanager
 def time_limit(limit_s: float) -> Iterator[None]:
-    """Interrupt the block with `Overdue` after this time."""
     with raising_on(signal.SIGALRM, Overdue):
         signal.setitimer(signal.ITIMER_REAL, limit_s)
         try:

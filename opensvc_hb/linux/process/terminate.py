@@ -101,7 +101,6 @@ def wait_for_exit(processes: Iterable[Process], limit_s: float) -> None:
 
 
 def wait_for_group(group: int, limit_s: float) -> None:
-    """Wait up to `limit_s` for the members of a process group to end."""
     members = []
     for process in list_processes().values():
         with contextlib.suppress(ProcessLookupError):  # the process has just exited
@@ -141,7 +140,6 @@ def is_our_cmd(argv: Sequence[str]) -> bool:
 
 @contextlib.contextmanager
 def _open_pidfds(processes: Iterable[Process]) -> Iterator[list[int]]:
-    """Yield the pidfds of those processes that have not ended, and close them afterwards."""
     pidfds = []
     with contextlib.ExitStack() as exit_stack:
         for process in processes:

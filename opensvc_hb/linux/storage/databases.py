@@ -101,7 +101,6 @@ def with_side_files(names: Collection[bytes]) -> list[bytes]:
 
 
 def main_file(name: bytes, databases: Collection[bytes]) -> bytes | None:
-    """Return the database to which a file belongs."""
     candidates = (name, *map(name.removesuffix, SIDE_SUFFIXES))
     return next((candidate for candidate in candidates if candidate in databases), None)
 

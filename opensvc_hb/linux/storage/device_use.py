@@ -45,7 +45,6 @@ _NO_ANSWER_ERRORS = (errno.EACCES, errno.EPERM, errno.EMFILE, errno.ENFILE, errn
 
 
 def wait_for_release(find_held: Callable[[], Held]) -> Held:
-    """Return what `find_held` still finds after a short wait for its release."""
     deadline = boottime() + RELEASE_WAIT_S
     while True:
         held = find_held()
@@ -136,7 +135,6 @@ class DeviceProbe:
         return tuple(messages)
 
     def claimed(self, path: str) -> dict[str, str]:
-        """Return the devices that are in exclusive use, by their numbers."""
         devices = self.devices_of(path)
         return {number: device for number, device in devices.items() if self.is_claimed(device)}
 

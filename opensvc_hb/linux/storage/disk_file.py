@@ -36,7 +36,6 @@ class DiskFile:
         self._disk_fd = os.open(path, flags | os.O_CLOEXEC)
 
     def close(self) -> None:
-        """Close the file, if it is open."""
         disk_fd = self._disk_fd
         self._disk_fd = -1
         if disk_fd >= 0:
@@ -59,7 +58,6 @@ class DiskFile:
         os.fdatasync(self._disk_fd)
 
     def drop_cache(self, offset: int, size_bytes: int) -> None:
-        """Drop this range from the kernel's page cache."""
         os.posix_fadvise(self._disk_fd, offset, size_bytes, os.POSIX_FADV_DONTNEED)
 
     def _aligned_buffer(self, size_bytes: int) -> mmap.mmap:
@@ -85,7 +83,6 @@ def main() -> None:
 
 
 def _serve_requests(socket_fd: int) -> None:
-    """Serve the requests for one file, in a thread with real-time priority."""
     try:  # noqa: SIM105  # contextlib.suppress is not worth an import
         os.sched_setscheduler(0, os.SCHED_RR | os.SCHED_RESET_ON_FORK, os.sched_param(_REALTIME_PRIORITY))
     except OSError:

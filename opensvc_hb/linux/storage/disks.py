@@ -62,7 +62,6 @@ class Disk(NamedTuple):
 
     @property
     def path(self) -> str:
-        """The usual path in /dev."""
         return (
             f"/dev/mapper/{self.mapper_name}" if self.mapper_name else f"/dev/{self.name.replace('!', '/')}"
         )
@@ -115,7 +114,6 @@ class Disk(NamedTuple):
         return mapped[1] if mapped else text_of(self.folder / "partition")
 
     def layers(self) -> Iterator[Disk]:
-        """Yield this device, and then all that are below it."""
         yield self
         for lower in self.below:
             yield from lower.layers()
@@ -257,7 +255,6 @@ def group_of(folder: Path) -> str:
 
 
 def disk_in(folder: Path) -> Disk:
-    """Return the block device with this folder in sysfs."""
     folder = folder.resolve()
     if (folder / "partition").exists():
         return Disk(folder, DiskKind.PARTITION, (disk_in(folder.parent),))

@@ -78,7 +78,6 @@ class DrbdStatus(NamedTuple):
 
     @property
     def is_in_step(self) -> bool:
-        """Whether the replication is established, and no block is marked as different."""
         return self.is_established and not self.unsynced_kib
 
     @property

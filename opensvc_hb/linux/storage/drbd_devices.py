@@ -16,7 +16,6 @@ _SUSPENDED = re.compile(r"cs:\S+ ro:Primary/Unknown ds:UpToDate/DUnknown [C ] s"
 
 
 def is_version_9(sys_path: Path) -> bool:
-    """Tell whether the loaded module is DRBD 9."""
     return text_of(sys_path / "module/drbd/version").startswith("9")
 
 

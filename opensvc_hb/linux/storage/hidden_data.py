@@ -17,7 +17,6 @@ from opensvc_hb.linux.storage.mounts import read_mounts
 
 
 def unmounted(mount_points: Sequence[str]) -> tuple[str, ...]:
-    """Return the mount points on which nothing is mounted."""
     if not mount_points:
         return ()
     mounted_paths = {mount.mount_point for mount in read_mounts()}

@@ -98,7 +98,6 @@ def volume_group(run: Run, name: str) -> VolumeGroup | None:
 
 
 def parse_group(group_row: ReportRow, volumes: Sequence[ReportRow]) -> VolumeGroup:
-    """Build a volume group from its row of `vgs -o vg_all` and its rows of `lvs`."""
     missing_pvs = group_row.get("vg_missing_pv_count", "0")
     return VolumeGroup(
         name=group_row.get("vg_name", ""),
@@ -238,7 +237,6 @@ def _require_no_hung_report() -> None:
 
 
 def _reports_not_found(result: CommandResult, rows: Sequence[ReportRow]) -> bool:
-    """Tell whether LVM's answer says that a volume group is missing, and nothing else."""
     return not rows and re.search(r'Volume group ".*" not found', result.stderr) is not None
 
 

@@ -46,13 +46,10 @@ class Holder(NamedTuple):
     may_kill: bool
 
     def __str__(self) -> str:
-        """`1234 (sleep)`, as the log shows it."""
         return f"{self.pid} ({self.command})"
 
 
 def mount_user_test(mount_ids: frozenset[int], device: str) -> HolderTest:
-    """Return a function that tells whether a process uses one of these mounts."""
-
     def is_holder(folder: Path) -> bool:
         if any(_mount_of_link(folder / name) in mount_ids for name in PROC_LINKS):
             return True
@@ -68,8 +65,6 @@ def mount_user_test(mount_ids: frozenset[int], device: str) -> HolderTest:
 
 
 def device_user_test(device: str) -> HolderTest:
-    """Return a function that tells whether a process uses a file on this device."""
-
     def is_holder(pid_dir: Path) -> bool:
         if any(_device_of_link(pid_dir / name) == device for name in PROC_LINKS):
             return True
@@ -81,8 +76,6 @@ def device_user_test(device: str) -> HolderTest:
 
 
 def device_writer_test(device: str) -> HolderTest:
-    """Return a function that tells whether a process has this block device itself open for writing."""
-
     def is_holder(pid_dir: Path) -> bool:
         fd_links = (f"{pid_dir}/fd/{fd}" for fd in names_in(pid_dir / "fd"))
         return any(_block_device_of_link(link) == device and is_open_for_writing(link) for link in fd_links)
@@ -191,7 +184,6 @@ def _mount_of_descriptor(fdinfo_path: Path) -> int | None:
 
 
 def _mapped_ranges(pid_dir: Path, device: str) -> list[str]:
-    """Return the address ranges of files of `device` that a process has mapped."""
     major, _, minor = device.partition(":")
     device_id = (int(major), int(minor))
     address_ranges = []

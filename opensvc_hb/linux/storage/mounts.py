@@ -63,7 +63,6 @@ def parse_mountinfo(mountinfo_text: str) -> tuple[Mount, ...]:
 
 @functools.lru_cache(maxsize=256)  # a node's mounts have few distinct options
 def _parse_options(mount_options: str, fs_options: str) -> tuple[frozenset[str], bool]:
-    """Return all options of a mount, and whether the kernel refuses writes to its file system."""
     of_mount = frozenset(mount_options.split(","))
     of_file_system = frozenset(fs_options.split(","))
     has_failed = "ro" in of_file_system - of_mount or not FAILED_OPTIONS.isdisjoint(of_file_system)
@@ -169,7 +168,6 @@ def mount_points_of(proc_path: Path) -> frozenset[str]:
 
 
 def unescaped(field: str) -> str:
-    """Replace the kernel's octal escapes, such as the one for a space."""
     if "\\" not in field:
         return field  # the fast path: a node may have thousands of mounts
     return re.sub(r"\\([0-7]{3})", lambda match: chr(int(match.group(1), 8)), field)

@@ -38,7 +38,6 @@ def write_problem(folders: Iterable[Path], look_at: Callable[[Path], os.statvfs_
 
 
 def _refuses_writes(folder: Path, device: int) -> bool:
-    """Tell whether the kernel refuses writes to a folder's file system after an error."""
     major_minor = f" {os.major(device)}:{os.minor(device)} "
     mountinfo = Path("/proc/self/mountinfo").read_text(errors="replace")
     lines = [line for line in mountinfo.splitlines() if major_minor in line]

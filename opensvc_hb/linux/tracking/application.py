@@ -70,6 +70,5 @@ def container_spec(holding: Holding) -> str:
 
 
 def unit_list(config_text: str) -> tuple[str, ...]:
-    """Parse the keyword `node_units`."""
     words = config_text.replace(",", " ").split()
     return tuple(word if word.endswith((*UNIT_SUFFIXES, ".target")) else f"{word}.service" for word in words)

@@ -80,7 +80,6 @@ _UNKNOWN_USER = MountUser()
 
 
 def is_below(path: str, folders: Iterable[str]) -> bool:
-    """Tell whether a path is one of the folders, or lies in one."""
     return any(f"{path}/".startswith(f"{folder.rstrip('/')}/") for folder in folders)
 
 
@@ -144,7 +143,6 @@ def link_of(pid: int, name: str) -> str:
 
 
 def written_files(pid: int) -> Iterator[tuple[str, str]]:
-    """Yield the path and the mount's id of each file that a process has open for writing."""
     for fd_link, open_path in open_files(pid):
         lines = text_of(fd_link.replace("/fd/", "/fdinfo/")).splitlines() if open_path.startswith("/") else ()
         fdinfo = {key: value.strip() for key, _, value in (line.partition(":") for line in lines)}

@@ -81,7 +81,6 @@ class DeclaredHoldings:
         return list(filter(self.graph.is_enabled, units))
 
     def is_permitted(self, unit: str) -> bool:
-        """Tell whether the cluster lets a unit start on this node."""
         return unit_groups.is_permitted(self._runtime_dir, unit)
 
     def _recorded_of(self, units: Iterable[str], kinds: Sequence[HoldingKind]) -> Iterator[Holding]:

@@ -146,7 +146,6 @@ class LaunchRecord:
 
 
 def successors_of(runtime: str, svcname: str) -> Iterator[Process]:
-    """Yield the processes that have the ports of any start script of a service."""
     for name in names_in(runtime):
         if name.startswith(f"{svcname}.app#") and name.endswith(_PORTS_SUFFIX):
             rid = name.removeprefix(f"{svcname}.").removesuffix(_PORTS_SUFFIX)

@@ -99,7 +99,6 @@ class HandOffScanner:
             self._caller = outer_source
 
     def _scan_wrapped(self, arguments: Sequence[str], depth: int) -> Iterator[HandOff]:
-        """Scan the first command among the arguments of a wrapper."""
         for index, word in enumerate(arguments):
             if not _is_command(word):
                 continue

@@ -92,7 +92,6 @@ class MainProcesses:
         self._run = run
 
     def find(self, holdings: Mapping[str, Sequence[Holding]]) -> dict[str, list[MainProcess]]:
-        """Return the main processes of each of these services."""
         containers: list[Container] = []
         ids: dict[Holding, list[str]] = {}
         for service_holdings in holdings.values():

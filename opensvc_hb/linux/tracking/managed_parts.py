@@ -95,7 +95,6 @@ class ManagedParts(DeclaredHoldings):
         return {*self.all_units, *unit_groups.units_of(holdings()), *self.declaration.node_units}
 
     def _ties(self, holdings: ServiceHoldings) -> list[unit_ties.Tie]:
-        """Return the ties to units that are not the service's."""
         if not self.units:
             return []
         stop_ties = unit_ties.stop_ties(self.graph, self.units, self.pulled_in, self._settled_units(holdings))
@@ -112,7 +111,6 @@ class ManagedParts(DeclaredHoldings):
         return f"this node starts {names} by itself, not together with {unit}: {line}"
 
     def dangers(self, service_holdings: ServiceHoldings) -> tuple[str, ...]:
-        """Return the undeclared hand-offs, the ties to other units, and the restart policies."""
         dangers = self.dangers_by_kind(service_holdings)
         return (*dangers.undeclared, *dangers.triggers, *dangers.restarts)
 
@@ -153,7 +151,6 @@ class ManagedParts(DeclaredHoldings):
             unit_groups.permit(self._runtime_dir, unit, svcname)
 
     def _refuse_second_copy(self) -> None:
-        """Raise ActionError if a process from the last run of the stopped unit is still alive."""
         survivors = escaped_from(self.units)
         if survivors:
             remedy = "end it, and give the unit User= or an ExecStop= that ends it"
@@ -280,7 +277,6 @@ class ManagedParts(DeclaredHoldings):
         return tuple(held)
 
     def processes(self) -> list[Process]:
-        """Return the processes of the application's own units and containers."""
         processes = list(self._containers(self.own_containers).processes())
         for unit in self.units:
             processes += unit_groups.processes_of(unit)

@@ -34,7 +34,6 @@ class ContainerPaths:
         self._packages = Packages(run)
 
     def data_places(self) -> Iterator[DataPlace]:
-        """Yield the data that the containers have on the node's own disks."""
         for stored in self._containers:
             for bind in stored.binds:
                 yield from self.places_of(bind, stored.name)

@@ -91,7 +91,6 @@ def has_tag(runtime: str, svcname: str, rid: str) -> bool:
 
 
 def tag_variables(runtime_dir: str, svcname: str, rid: str) -> dict[str, str]:
-    """Return the environment variables that tag a program as started for a resource."""
     return {**ownership.action_tags(_root_dir_of(runtime_dir), svcname, "start"), RESOURCE_TAG: rid}
 
 
@@ -101,7 +100,6 @@ def _root_dir_of(runtime_dir: str) -> Path:
 
 
 def stop_tagging() -> None:
-    """Stop tagging the programs that this process starts."""
     global _current_tag  # noqa: PLW0603  # the tag is process-wide
     _current_tag = 0
     _new_tags.clear()

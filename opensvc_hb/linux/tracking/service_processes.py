@@ -178,7 +178,6 @@ class ServiceProcesses:
     # -- finding a process's service --------------------------------------------------------------
 
     def _owner_by_tag(self, process: Process, lock_owner: str | None) -> _Ownership | None:
-        """Return a process's service and resource, and whether it belongs to a stop action."""
         environ = bytes_of(f"/proc/{process.pid}/environ").split(b"\0")
         process_tag = self._tag_reader.from_environment(process.pid, environ, self.top)
         if process_tag is not None:
@@ -192,7 +191,6 @@ class ServiceProcesses:
     def _owner_by_cgroup(
         self, pid: int, cgroups: str, svcnames: frozenset[str], owners: Mapping[str, str], with_scopes: bool
     ) -> _Ownership | None:
-        """Return a process's service by the scope of an action, or by the control group of a container."""
         if _USER_SLICE in cgroups:
             return None
         match = _SCOPE_PATTERN.search(cgroups) if self.has_scopes and with_scopes else None
@@ -237,7 +235,6 @@ def _is_stop_worker(pid: int) -> bool:
 
 
 def service_of_cgroup(cgroup_path: str, owners: Mapping[str, str]) -> str:
-    """Return the service of the container to which a process's control group belongs."""
     for container_id in _CONTAINER_ID.findall(cgroup_path):
         if container_id in owners:
             return owners[container_id]

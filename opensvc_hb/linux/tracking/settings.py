@@ -30,7 +30,6 @@ _PATH_WITH_BLANKS = re.compile(r"""(?:["']|=[ \t]*)(/\w[^\n"']* [^\n"']*)""")
 
 
 def server_packages(packages: Packages, units: Sequence[str], pids: Sequence[int]) -> list[Package]:
-    """Return the packages of an application's units and running programs."""
     files = [link_of(pid, "exe").removesuffix(" (deleted)") for pid in pids]
     for unit in units:
         files += paths_of_unit(unit)[:1]

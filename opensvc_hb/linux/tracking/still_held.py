@@ -136,7 +136,6 @@ def _comparable_names(holding: Holding) -> tuple[str, ...]:
 
 @functools.lru_cache(maxsize=4096)
 def _is_host(holding: Holding) -> bool:
-    """Tell whether a holding is an address that is given by name."""
     try:
         ipaddress.ip_address(holding.address)
     except ValueError:

@@ -135,7 +135,6 @@ class UndeclaredWork:
         return tuple(Holding(HoldingKind.UNSEEN, program) for program in dict.fromkeys(programs))
 
     def units_with_work(self, holdings: ServiceHoldings) -> list[str]:
-        """Return the units that have a hand-off which no declaration covers."""
         uncovered = self._uncovered(holdings)
         return [work.unit for work in self._unit_work if work.hand_off in uncovered]
 
