@@ -9,6 +9,7 @@ from opensvc_hb.agent.resource import (
     Names,
     arguments,
     command,
+    integer,
     scoped,
     seconds,
     words,
@@ -28,6 +29,17 @@ def regex_converter(pattern: str, problem_text: str) -> Callable[[str], str]:
         if not re.fullmatch(pattern, text, re.DOTALL):
             raise ValueError(f"'{text}' {problem_text}")
         return text
+
+    return convert
+
+
+def integer_from(minimum: int, meaning: str) -> Callable[[str], int]:
+    """Return a converter that refuses a lower number with `'TEXT' is not MEANING`."""
+
+    def convert(text: str) -> int:
+        if integer(text) < minimum:
+            raise ValueError(f"'{text}' is not {meaning}")
+        return integer(text)
 
     return convert
 

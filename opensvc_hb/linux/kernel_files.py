@@ -100,6 +100,16 @@ def command_line(pid: int) -> list[str]:
     return [arg for arg in args if arg]
 
 
+def status_field(pid: int | str, name: str) -> list[str]:
+    """Return the words of a line of /proc/PID/status; none after the process's end."""
+    return text_of(f"/proc/{pid}/status").partition(f"\n{name}:")[2].partition("\n")[0].split()
+
+
+def real_uid(pid: int) -> int | None:
+    """/proc/PID belongs to root for some programs of other users, so its owner does not tell."""
+    return next(map(int, status_field(pid, "Uid")), None)
+
+
 def file_stamp(path: str) -> tuple[int, ...] | None:
     """Return a value that changes with a file or a directory; None if there is none."""
     try:

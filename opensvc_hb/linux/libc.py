@@ -26,18 +26,18 @@ def last_error() -> OSError:
 
 
 def pidfd_open(pid: int) -> int:
-    return _checked(libc().syscall(_SYS_PIDFD_OPEN, pid, 0))
+    return checked(libc().syscall(_SYS_PIDFD_OPEN, pid, 0))
 
 
 def pidfd_send_signal(pidfd: int, signum: int) -> None:
-    _checked(libc().syscall(_SYS_PIDFD_SEND_SIGNAL, pidfd, signum, None, 0))
+    checked(libc().syscall(_SYS_PIDFD_SEND_SIGNAL, pidfd, signum, None, 0))
 
 
 def memfd_create(name: str) -> int:
-    return _checked(libc().memfd_create(name.encode(), _MFD_CLOEXEC))
+    return checked(libc().memfd_create(name.encode(), _MFD_CLOEXEC))
 
 
-def _checked(result: int) -> int:
+def checked(result: int) -> int:
     if result < 0:
         raise last_error()
     return result

@@ -7,6 +7,7 @@ Runs in: any thread.
 
 import contextlib
 import fcntl
+import io
 import os
 import stat
 import time
@@ -14,7 +15,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from opensvc_hb.linux.clock import boottime, wait_until
-from opensvc_hb.linux.kernel_files import all_pids, bytes_of, names_in, text_of
+from opensvc_hb.linux.kernel_files import all_pids, bytes_of, names_in, status_field, text_of
 
 OWNER_ONLY = 0o600
 _POLL_MIN_S = 0.002
@@ -66,6 +67,13 @@ def lock_within(lock_fd: int, limit_s: float, poll_s: float, kind: int = fcntl.L
 
 
 @contextlib.contextmanager
+def locked(path: str, limit_s: float, poll_s: float, kind: int = fcntl.LOCK_EX) -> Iterator[bool]:
+    """Hold a lock during the block; yield False if it was not free within `limit_s`. Raises OSError."""
+    with io.FileIO(open_lock_in_new_folder(path)) as file:
+        yield lock_within(file.fileno(), limit_s, poll_s, kind)
+
+
+@contextlib.contextmanager
 def lock_if_possible(path: Path, limit_s: float) -> Iterator[None]:
     """Hold a lock that no safety depends on; go on without it after `limit_s`, or without its file."""
     with contextlib.ExitStack() as exit_stack:
@@ -114,9 +122,8 @@ def _descriptors_of(pid: int, lock_stat: os.stat_result) -> Iterator[str]:
 
 
 def _own_user_pids() -> Iterator[int]:
-    """Yield this user's pids, by their Uid line: /proc/PID belongs to root for some programs."""
-    uid_line = f"\nUid:\t{os.getuid()}\t{os.geteuid()}\t"
-    return (pid for pid in all_pids() if uid_line in text_of(f"/proc/{pid}/status"))
+    own_uids = [str(os.getuid()), str(os.geteuid())]
+    return (pid for pid in all_pids() if status_field(pid, "Uid")[:2] == own_uids)
 
 
 def pid_in(lock_path: Path) -> int:

@@ -11,12 +11,13 @@ follow no link there.
 
 import contextlib
 import errno
+import io
 import os
 import re
 import stat
 from collections.abc import Iterator
 from pathlib import Path
-from typing import BinaryIO, NamedTuple
+from typing import NamedTuple
 
 AnyPath = str | Path
 
@@ -86,7 +87,7 @@ def pinned_directory(entry: Path) -> Iterator[Path]:
 
 
 @contextlib.contextmanager
-def made_directory(path: AnyPath, mode: int = 0o755) -> Iterator[Path]:
+def made_directory(path: AnyPath) -> Iterator[Path]:
     """Like `pinned`, but first make each directory that is missing."""
     with _Walk(path) as walk:
         while walk.pending:
@@ -94,14 +95,14 @@ def made_directory(path: AnyPath, mode: int = 0o755) -> Iterator[Path]:
                 walk.step()
             except FileNotFoundError:
                 with contextlib.suppress(FileExistsError):
-                    os.mkdir(walk.pending[-1], mode, dir_fd=walk.descriptor)
+                    os.mkdir(walk.pending[-1], 0o755, dir_fd=walk.descriptor)
                 walk.step()
         if not walk.pinned_name.is_dir():
             raise NotADirectoryError(errno.ENOTDIR, os.strerror(errno.ENOTDIR), str(path))
         yield walk.pinned_name
 
 
-def open_regular(path: AnyPath) -> BinaryIO:
+def open_regular(path: AnyPath) -> io.BufferedReader:
     """Open a file for reading; raises OSError also for a pipe, a device or a directory."""
     with pinned(path) as name:
         if not name.is_file():
@@ -229,15 +230,11 @@ def non_root_reader(file_path: str) -> str | None:
             return None
     except OSError:
         return None
-    return _non_root_user(file_stat, stat.S_IROTH, stat.S_IRGRP)
-
-
-def _non_root_user(file_stat: os.stat_result, other_bit: int, group_bit: int) -> str | None:
-    """Name who, other than root and the current user, owns a file or has these permissions."""
-    if file_stat.st_uid not in (0, os.geteuid()):
-        return f"user {owner_name(file_stat.st_uid, is_group=False)}"
-    if file_stat.st_mode & other_bit:
+    owner = _other_owner(file_stat)
+    if owner is not None:
+        return owner
+    if file_stat.st_mode & stat.S_IROTH:
         return "everybody"
-    if file_stat.st_mode & group_bit and file_stat.st_gid != 0:
+    if file_stat.st_mode & stat.S_IRGRP and file_stat.st_gid != 0:
         return f"group {owner_name(file_stat.st_gid, is_group=True)}"
     return None

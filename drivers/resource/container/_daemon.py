@@ -25,28 +25,22 @@ from opensvc_hb.linux.containers import docker_api
 from opensvc_hb.linux.containers.docker_api import EngineDownError, is_listening
 from opensvc_hb.linux.containers.docker_engine import Engine, Snapshot
 from opensvc_hb.linux.kernel_files import bytes_of
-from opensvc_hb.linux.locks import lock_within, open_lock_in_new_folder, try_lock
+from opensvc_hb.linux.locks import locked
 from opensvc_hb.linux.managers.remedies import install_command
 from opensvc_hb.linux.process.programs import (
     start_detached,
 )
 from opensvc_hb.linux.process.table import SYSTEM_PATH
+from opensvc_hb.linux.tracking.data_paths import is_below
 from opensvc_hb.linux.tracking.still_held import describe
 
 from .._commands import os_errors_as
+from .._path_mounts import fs_mounts
 from . import _network as network
-from ._daemon_paths import (
-    CONTAINERD,
-    DaemonPaths,
-    configuration_path,
-    forget_container,
-    recorded_containers,
-    socket_path,
-    write_configuration,
-)
+from ._daemon_paths import CONTAINERD, DaemonPaths, configuration, forget_container, recorded_containers
 from ._processes import EngineProcess, EngineProcesses, Role, kill_all, relay_socket, terminate_in_order
 from ._settings import NODE_BRIDGE, DaemonSettings, daemon_settings, pop_option
-from ._storage import leftover_mounts, missing_file_system, moves_with_service
+from ._storage import leftover_mounts, missing_file_system
 
 # How long to wait while another service creates its bridge, which is quick.
 NETWORK_LOCK_WAIT_S = 30.0
@@ -96,7 +90,7 @@ class PrivateDaemon:
         return (
             *(self.program, "-H", self.engine.url, "--data-root", paths.data_root),
             *("--pidfile", paths.pid_file, "--exec-root", paths.exec_root),
-            *("--containerd", socket_path(paths.exec_root), "--config-file", str(paths.settings)),
+            *("--containerd", paths.containerd_socket, "--config-file", str(paths.settings)),
             *arguments,
         )
 
@@ -111,8 +105,8 @@ class PrivateDaemon:
 
     def has_died(self) -> bool:
         """Tell whether dockerd has ended by itself, and has left its containerd or a container behind."""
-        with _lock_file(self.paths.start_lock) as lock_fd:
-            if not try_lock(lock_fd, fcntl.LOCK_SH):  # an action starts or ends it
+        with _locked(self.paths.start_lock, 0.0, fcntl.LOCK_SH) as is_locked:
+            if not is_locked:  # an action starts or ends it
                 return False
             roles = {process.role for process in self.leftovers()}
         return bool(roles) and Role.DAEMON not in roles
@@ -140,7 +134,7 @@ class PrivateDaemon:
         return None
 
     def storage_warnings(self) -> tuple[str, ...]:
-        if moves_with_service(self.context.service_resources(), self.paths.data_root):
+        if is_below(self.paths.data_root, (mnt for _, mnt in fs_mounts(self.context.service_resources()))):
             return ()
         return (
             f"docker_data_dir {self.paths.data_root} is on no file system of this service: "
@@ -177,8 +171,8 @@ class PrivateDaemon:
 
     def stop_if_idle(self, query_engine: Callable[[], Snapshot]) -> None:
         """End the daemon unless a container of the service runs in it, or is just being started."""
-        with self._hold_lock(self.paths.start_lock), _lock_file(self.paths.use_lock) as use_fd:
-            if not try_lock(use_fd):  # a container is being started, so keep the daemon
+        with self._hold_lock(self.paths.start_lock), _locked(self.paths.use_lock, 0.0) as is_unused:
+            if not is_unused:  # a container is being started, so keep the daemon
                 return
             try:
                 live_containers = [container for container in query_engine().containers if container.is_alive]
@@ -191,8 +185,8 @@ class PrivateDaemon:
                 foreign_names = ", ".join(container.name for container in live_containers)
                 self.context.warning(f"containers of no resource of this service end, too: {foreign_names}")
             self.context.info("no more container handled by docker daemon. shut it down")
-            leftover_processes = terminate_in_order(self.processes, TERM_GRACE_S)
-            if any(process.role is Role.DAEMON for process in leftover_processes):
+            terminate_in_order(self.processes, TERM_GRACE_S)
+            if self.processes.of_roles(Role.DAEMON):
                 self.context.warning(f"the docker daemon is killed: not ended within {TERM_GRACE_S:g} s")
             self.clean_up()
 
@@ -243,22 +237,20 @@ class PrivateDaemon:
     # -- start -----------------------------------------------------------------------------------
 
     def _start(self, is_quiet: bool) -> None:
-        self._make_folder(Path(self.paths.socket).parent, 0o755)
+        folder = Path(self.paths.socket).parent
+        with os_errors_as(f"cannot create {folder}"):
+            folder.mkdir(mode=0o755, parents=True, exist_ok=True)
         if not is_quiet:
             self.context.info("starting docker daemon")
         self._spawn_containerd(is_quiet)
         settings = self.settings
         environment = _with_system_path(os.environ)
-        try:
+        with os_errors_as(f"cannot write {self.paths.exec_root}"):
             self.paths.settings.write_text(json.dumps(settings.file, indent=1), encoding="utf-8")
             wrapper = network.copy_wrapper(self.paths.wrapper)
-            environment.update(
-                network.filter_environment(
-                    self.paths.wrapper_dir, self._net_names, environment["PATH"], wrapper
-                )
+            environment |= network.filter_environment(
+                self.paths.wrapper_dir, self._net_names, environment["PATH"], wrapper
             )
-        except OSError as error:
-            raise ActionError(f"cannot write {error.filename}: {error.strerror}") from error
         if settings.uses_packet_filter and program_path("firewall-cmd"):
             environment["DBUS_SYSTEM_BUS_ADDRESS"] = self._start_firewalld_relay()
         if settings.bridge:
@@ -278,12 +270,11 @@ class PrivateDaemon:
 
     def _spawn_containerd(self, is_quiet: bool) -> None:
         paths = self.paths
-        self._make_folder(Path(paths.exec_root), 0o711)
-        try:
-            write_configuration(paths)
-        except OSError as error:
-            raise ActionError(f"cannot write {error.filename}: {error.strerror}") from error
-        argv = (CONTAINERD, "--config", configuration_path(paths.exec_root), "--log-level", "warn")
+        with os_errors_as(f"cannot write {paths.exec_root}"):
+            Path(paths.exec_root).mkdir(mode=0o711, parents=True, exist_ok=True)
+            paths.containerd_settings.parent.mkdir(mode=0o711, exist_ok=True)
+            paths.containerd_settings.write_text(configuration(paths), encoding="utf-8")
+        argv = (CONTAINERD, "--config", str(paths.containerd_settings), "--log-level", "warn")
         self._spawn(argv, is_quiet, _with_system_path(os.environ))
 
     def _spawn(self, argv: Sequence[str], is_quiet: bool, environment: Mapping[str, str]) -> None:
@@ -318,7 +309,7 @@ class PrivateDaemon:
         return False
 
     def has_containerd(self) -> bool:
-        return is_listening(socket_path(self.paths.exec_root))
+        return is_listening(self.paths.containerd_socket)
 
     def has_lost_relay(self) -> bool:
         """Tell whether the daemon was started with a relay to firewalld, which has ended since."""
@@ -342,10 +333,6 @@ class PrivateDaemon:
             if boottime() >= deadline:
                 raise ActionError(f"{name} does not answer within start_timeout")
             time.sleep(RETRY_PAUSE_S)  # no event tells when the daemon listens
-
-    def _make_folder(self, path: Path, mode: int) -> None:
-        with os_errors_as(f"cannot create {path}"):
-            path.mkdir(mode=mode, parents=True, exist_ok=True)
 
     def _open_log(self) -> int:
         """Open the log; if that fails, the daemon runs without one."""
@@ -376,22 +363,19 @@ class PrivateDaemon:
 
     @contextlib.contextmanager
     def _hold_lock(self, path: str, kind: int = fcntl.LOCK_EX, limit_s: float = 0.0) -> Iterator[None]:
-        with _lock_file(path) as lock_fd:
-            wait_s = limit_s or max(self.context.limit_s("start"), self.context.limit_s("stop"))
-            if not lock_within(lock_fd, wait_s, RETRY_PAUSE_S, kind):
+        wait_s = limit_s or max(self.context.limit_s("start"), self.context.limit_s("stop"))
+        with _locked(path, wait_s, kind) as is_locked:
+            if not is_locked:
                 raise ActionError(f"another starts or ends a docker daemon: {path} is locked")
             yield
 
 
 @contextlib.contextmanager
-def _lock_file(path: str) -> Iterator[int]:
-    """Yield the descriptor of a lock file; a lock on it ends with the block."""
-    with os_errors_as(f"cannot open the lock {path}"):
-        lock_fd = open_lock_in_new_folder(Path(path))
-    try:
-        yield lock_fd
-    finally:
-        os.close(lock_fd)
+def _locked(path: str, limit_s: float, kind: int = fcntl.LOCK_EX) -> Iterator[bool]:
+    with contextlib.ExitStack() as stack:
+        with os_errors_as(f"cannot open the lock {path}"):
+            is_locked = stack.enter_context(locked(path, limit_s, RETRY_PAUSE_S, kind))
+        yield is_locked
 
 
 def container_names(context: ResourceContext) -> Mapping[str, str]:

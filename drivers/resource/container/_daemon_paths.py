@@ -48,6 +48,14 @@ class DaemonPaths:
         return Path(self.exec_root, "daemon.json")
 
     @property
+    def containerd_socket(self) -> str:
+        return f"{self.exec_root}/containerd/containerd.sock"
+
+    @property
+    def containerd_settings(self) -> Path:
+        return Path(self.exec_root, "containerd/containerd.toml")
+
+    @property
     def wrapper_dir(self) -> Path:
         """The folder with the daemon's iptables wrappers; created at its start if it uses iptables."""
         return Path(self.exec_root, "packet-filter")
@@ -104,15 +112,6 @@ def forget_container(records_dir: Path, container_id: str) -> None:
     (records_dir / container_id).unlink(missing_ok=True)
 
 
-def socket_path(exec_root: str) -> str:
-    return f"{exec_root}/containerd/containerd.sock"
-
-
-def configuration_path(exec_root: str) -> str:
-    """Return the path of containerd's configuration, which also appears in its command line."""
-    return f"{exec_root}/containerd/containerd.toml"
-
-
 def configuration(paths: DaemonPaths) -> str:
     """Return the text of containerd's configuration, without settings that docker does not use."""
     containerd_dir = f"{paths.exec_root}/containerd"
@@ -124,15 +123,8 @@ disabled_plugins = {json.dumps(DISABLED_PLUGINS)}
 oom_score = 0
 
 [grpc]
-address = {json.dumps(socket_path(paths.exec_root))}
+address = {json.dumps(paths.containerd_socket)}
 
 [debug]
 address = {json.dumps(f"{containerd_dir}/containerd-debug.sock")}
 """
-
-
-def write_configuration(paths: DaemonPaths) -> None:
-    """Write containerd's configuration file; raises OSError."""
-    path = Path(configuration_path(paths.exec_root))
-    path.parent.mkdir(mode=0o711, parents=True, exist_ok=True)
-    path.write_text(configuration(paths), encoding="utf-8")

@@ -32,7 +32,7 @@ from .._commands import run_ok
 from ._container_spec import ContainerSpec
 from ._daemon import PrivateDaemon, container_name, container_names, program_path
 from ._daemon_paths import CONTAINERD, forget_container, private_daemon_paths, recorded_containers
-from ._processes import EngineProcess, EngineProcesses, kill_all
+from ._processes import EngineProcesses, kill_all
 from ._settings import SYSTEM_DAEMON_JSON, stop_grace_s
 
 KILL_WAIT_S = 10.0
@@ -95,9 +95,6 @@ class DockerActions(Resource):
         if daemon is not None:
             return daemon.processes
         return EngineProcesses("", "", recorded_containers(self._records_dir))
-
-    def live_processes(self) -> tuple[EngineProcess, ...]:
-        return self._processes.find()
 
     @property
     def _records_dir(self) -> Path:

@@ -25,7 +25,7 @@ from .._path_mounts import fs_mounts, locate
 # A start of the engine makes these, or a boot empties them; so does a cleaner of logs and caches.
 _MADE_ANEW = re.compile(r"/(var/)?(tmp|log|cache)(/|$)|/dev/shm(/|$)|/(var/)?run/(docker|containerd)")
 _GONE_AFTER_BOOT = re.compile(r"/(var/)?run/")
-_ENGINE_INTERFACE = re.compile(r"docker0|br-[0-9a-f]{12}")
+ENGINE_INTERFACE = re.compile(r"docker0|br-[0-9a-f]{12}")
 # Where the link that stands for a missing path leads. Nobody can make a directory there.
 _NOWHERE = "/proc/missing-on-this-node/opensvc-hb-keeps-docker-from-creating-it"
 # Compose resolves `env_file`, `extends` and `include`, and does not tell which files it has read for them.
@@ -107,7 +107,7 @@ def _is_nodes_own(context: ResourceContext, text: str) -> bool:
         holdings = resource.holds() if resource.group == "ip" else ()
         of_services.update(held.address for held in holdings if held.kind is HoldingKind.ADDRESS)
     interfaces = [entry.interface for entry in read_network().entries_of(address)]
-    return str(address) not in of_services and not any(map(_ENGINE_INTERFACE.fullmatch, interfaces))
+    return str(address) not in of_services and not any(map(ENGINE_INTERFACE.fullmatch, interfaces))
 
 
 def missing_sources(stored: StoredContainer) -> list[str]:

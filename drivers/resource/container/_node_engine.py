@@ -22,8 +22,9 @@ from opensvc_hb.linux.containers.docker_networks import Networks, Subnet
 from opensvc_hb.linux.containers.interrupted import Interrupted
 from opensvc_hb.linux.containers.node_engine import CONTAINERD_UNIT, DOCKER_UNIT, SOCKET_UNIT
 from opensvc_hb.linux.containers.stored_containers import stored_container, stored_containers
-from opensvc_hb.linux.kernel_files import names_in, text_of
+from opensvc_hb.linux.kernel_files import names_in
 from opensvc_hb.linux.libc import libc
+from opensvc_hb.linux.locks import pid_in
 from opensvc_hb.linux.managers import external_manager, unit_groups
 from opensvc_hb.linux.managers.external_manager import ManagerError, ManagerReply, ReportedState
 from opensvc_hb.linux.managers.systemd_unit import ORDER_LIMIT_S, Unit
@@ -37,7 +38,7 @@ from opensvc_hb.node.state_file import StateFile
 from .._commands import run_ok
 from ._daemon import KILL_LIMIT_S, NODE_PID_FILE
 from ._layers import Layers
-from ._needs import missing_sources, without_empty_folders
+from ._needs import ENGINE_INTERFACE, missing_sources, without_empty_folders
 from ._processes import EngineProcesses, Role, kill_all
 from ._storage import leftover_mounts
 from ._troubles import should_run
@@ -54,7 +55,6 @@ LIMIT_S = 10.0
 _RULE = re.compile(
     r"(?m)^-A (PREROUTING -d \S+/(?:32|128) ! -i (\S+) (?:-p \w+ -m \w+ --dport \d+ )?-j DROP)$"
 )
-_DOCKER_BRIDGE = re.compile(r"docker0|br-[0-9a-f]{12}")
 
 
 class NodeEngineProcesses(EngineProcesses):
@@ -74,8 +74,7 @@ class NodeEngineProcesses(EngineProcesses):
 
 
 def _dockerd() -> Process | None:
-    pid_text = text_of(NODE_PID_FILE)
-    process = read_pid(int(pid_text)) if pid_text.isdigit() else None
+    process = read_pid(pid_in(NODE_PID_FILE))
     return process if process is not None and process.alive and process.name == "dockerd" else None
 
 
@@ -122,7 +121,7 @@ class NodeEngine(external_manager.ExternallyManaged):
         return self.docker.is_coming_up()
 
     def processes(self) -> tuple[Process, ...]:
-        return tuple(found.process for found in self._processes.find())
+        return self._processes.of_roles(*Role)
 
     @property
     def has_daemon(self) -> bool:
@@ -271,7 +270,7 @@ class NodeEngine(external_manager.ExternallyManaged):
         for unit in (Unit(SOCKET_UNIT, self._context.run), self._containerd):
             with contextlib.suppress(ActionError, ManagerError):
                 unit.order_stop()
-        containerd = [found.process for found in self._processes.find() if found.role is Role.CONTAINERD]
+        containerd = self._processes.of_roles(Role.CONTAINERD)
         wait_for_exit(containerd, min(external_manager.GRACE_S, deadline - boottime()))
         self._kill_the_rest()
         if had_daemon:
@@ -279,9 +278,8 @@ class NodeEngine(external_manager.ExternallyManaged):
 
     def stop_at_once(self) -> None:
         """End all without docker, which needs seconds for dozens of containers, and restarts each."""
-        for found in self._processes.find():
-            if found.role >= Role.CONTAINERD:
-                signal_process(found.process, signal.SIGKILL)
+        for process in self._processes.of_roles(Role.CONTAINERD, Role.DAEMON):
+            signal_process(process, signal.SIGKILL)
         self._end_containers(boottime() + URGENT_GRACE_S)
         self._kill_the_rest()
         with contextlib.suppress(ActionError):  # without its permit, a unit starts nothing
@@ -340,7 +338,7 @@ def remove_stale_rules(context: ResourceContext) -> None:
 def _is_dockers(interface: str) -> bool:
     """A network may choose the name of its bridge, which has no port while no container runs."""
     ports = Path("/sys/class/net", interface, "brif")
-    return _DOCKER_BRIDGE.fullmatch(interface) is not None or (ports.is_dir() and not names_in(ports))
+    return ENGINE_INTERFACE.fullmatch(interface) is not None or (ports.is_dir() and not names_in(ports))
 
 
 def _delete(context: ResourceContext, tool: str, rules: list[str]) -> None:

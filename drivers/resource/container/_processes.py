@@ -5,23 +5,20 @@ daemon has; what runs in the containers descends from the shims, or is in a cont
 container of the service. A pid file is never believed by itself: the number may be another's since.
 """
 
-import contextlib
 import enum
 import os
 import re
 import signal
-import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.kernel_files import bytes_of, names_in
-from opensvc_hb.linux.process.table import Process, list_processes, signal_process
-from opensvc_hb.linux.process.terminate import ended_within
+from opensvc_hb.linux.process.table import Process, list_processes, signal_process, with_descendants
+from opensvc_hb.linux.process.terminate import signal_and_wait, signal_until_gone
 
 PROC = Path("/proc")
-SCAN_PAUSE_MAX_S = 0.05  # the longest pause between two scans of all processes
 _CONTAINER_ID = re.compile(r"[0-9a-f]{64}")
 
 
@@ -67,17 +64,14 @@ class EngineProcesses:
     def find(self) -> tuple[EngineProcess, ...]:
         processes = {pid: proc for pid, proc in list_processes().items() if proc.alive and pid != os.getpid()}
         role_by_pid = self._find_roles(list(processes))
-        children_by_pid: dict[int, list[int]] = {}
-        for process in processes.values():
-            children_by_pid.setdefault(process.parent, []).append(process.pid)
-        pending_pids = [pid for pid, role in role_by_pid.items() if role in (Role.SHIM, Role.IN_CONTAINER)]
-        while pending_pids:
-            for child_pid in children_by_pid.get(pending_pids.pop(), ()):
-                if child_pid not in role_by_pid:
-                    role_by_pid[child_pid] = Role.IN_CONTAINER
-                    pending_pids.append(child_pid)
+        parents = [pid for pid, role in role_by_pid.items() if role in (Role.SHIM, Role.IN_CONTAINER)]
+        for pid in with_descendants(parents, processes):
+            role_by_pid.setdefault(pid, Role.IN_CONTAINER)
         proc = (EngineProcess(role, processes[pid]) for pid, role in role_by_pid.items())
         return tuple(sorted(proc, key=lambda process: (process.role, process.process.pid)))
+
+    def of_roles(self, *roles: Role) -> tuple[Process, ...]:
+        return tuple(found.process for found in self.find() if found.role in roles)
 
     def _find_roles(self, pids: Sequence[int]) -> dict[int, Role]:
         roles = {pid: self._role_of(pid) for pid in pids}
@@ -99,35 +93,18 @@ class EngineProcesses:
 
 def kill_all(processes: EngineProcesses, limit_s: float) -> tuple[EngineProcess, ...]:
     """Kill all processes, the daemon last because it would restart the others; return the survivors."""
-    deadline = boottime() + limit_s
-    _signal_all([process for process in processes.find() if process.role >= Role.CONTAINERD], signal.SIGSTOP)
-    while True:
-        survivors = processes.find()
-        if not survivors or boottime() >= deadline:
-            return survivors
-        _signal_all(survivors, signal.SIGKILL)
-        time.sleep(SCAN_PAUSE_MAX_S)
+    for process in processes.of_roles(Role.CONTAINERD, Role.DAEMON):
+        signal_process(process, signal.SIGSTOP)
+    survivors = signal_until_gone(lambda: processes.of_roles(*Role), signal.SIGKILL, limit_s)
+    return processes.find() if survivors else ()
 
 
-def terminate_in_order(processes: EngineProcesses, limit_s: float) -> tuple[EngineProcess, ...]:
-    """Send SIGTERM to the daemon, then to its containerd, waiting for each; return the processes left."""
+def terminate_in_order(processes: EngineProcesses, limit_s: float) -> None:
+    """Send SIGTERM to the daemon, and after its end to its containerd."""
     deadline = boottime() + limit_s
     for role in (Role.DAEMON, Role.CONTAINERD):
-        _signal_all([process for process in processes.find() if process.role is role], signal.SIGTERM)
-        while True:
-            pids = [found.process.pid for found in processes.find() if found.role is role]
-            if not pids:
-                break
-            if boottime() >= deadline:
-                return processes.find()
-            with contextlib.suppress(ProcessLookupError):  # the process has just ended
-                ended_within(pids[0], SCAN_PAUSE_MAX_S)
-    return processes.find()
-
-
-def _signal_all(processes: Iterable[EngineProcess], signum: int) -> None:
-    for engine_process in processes:
-        signal_process(engine_process.process, signum)
+        if boottime() < deadline:
+            signal_and_wait(processes.of_roles(role), signal.SIGTERM, deadline - boottime())
 
 
 def _command_line(pid: int) -> bytes:

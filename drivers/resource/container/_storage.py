@@ -34,10 +34,6 @@ def missing_file_system(resources: Sequence[Resource], data_root: str) -> str:
     return ""
 
 
-def moves_with_service(resources: Sequence[Resource], data_root: str) -> bool:
-    return is_below(data_root, (mount_dir for _, mount_dir in fs_mounts(resources)))
-
-
 def leftover_mounts(
     resources: Sequence[Resource], data_root: str, run_dirs: Sequence[str]
 ) -> tuple[str, ...]:

@@ -97,10 +97,9 @@ class Machine(ExternallyManaged):
     @property
     def virsh_id(self) -> str:
         """The machine's identifier for virsh: its UUID, or else its name unless that is numeric."""
-        with contextlib.suppress(OSError):
-            uuid_match = _UUID_TAG.search(self.definition.read_text(errors="replace"))
-            if uuid_match is not None:
-                return uuid_match.group(1)
+        uuid_match = _UUID_TAG.search(text_of(self.definition))
+        if uuid_match is not None:
+            return uuid_match.group(1)
         if not self.name.strip().lstrip("+").isdigit():
             return self.name
         list_rows = (line.split(maxsplit=1) for line in self.virsh(*_LIST_ARGS).stdout.splitlines())
@@ -283,21 +282,14 @@ class KvmMachine(ExternallyManagedResource):
 
     def _nvram_files(self) -> list[Path]:
         """Return the files with the machine's boot entries and the keys of its TPM."""
-        return [self.top / path.lstrip("/") for path in firmware_files(self._definition())]
-
-    def _definition(self) -> str:
-        with contextlib.suppress(OSError):
-            return self._xml_copy.read_text(encoding="utf-8", errors="replace")
-        return ""
+        return [self.top / path.lstrip("/") for path in firmware_files(text_of(self._xml_copy))]
 
     def _save_definition(self) -> None:
         """Copy the definition atomically; if that fails, the other nodes keep their old copy."""
         with contextlib.suppress(OSError):
             xml_bytes = self.managed.definition.read_bytes()
             temp_path = self._xml_copy.with_suffix(".new")
-            xml_fd = os.open(temp_path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW, 0o600)
-            with os.fdopen(xml_fd, "wb") as file:  # the definition may contain passwords
-                file.write(xml_bytes)
+            StateFile(temp_path, bytes, mode=0o600).write(xml_bytes)  # it may contain passwords
             edited_ns = self.managed.definition.stat().st_mtime_ns
             os.utime(temp_path, ns=(edited_ns, edited_ns))
             temp_path.replace(self._xml_copy)

@@ -16,7 +16,6 @@ import json
 import re
 import shutil
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any, NamedTuple
 
 from opensvc_hb.agent.resource import (
     ActionError,
@@ -39,7 +38,11 @@ from opensvc_hb.agent.resource import (
 )
 from opensvc_hb.linux.containers.clients import PodmanClient
 from opensvc_hb.linux.containers.declared import known_without_engine, signal_first_process
-from opensvc_hb.linux.containers.docker_engine import CLEAN_EXIT_CODES, Container, restart_warning
+from opensvc_hb.linux.containers.docker_engine import (
+    CLEAN_EXIT_CODES,
+    Container,
+    restart_warnings,
+)
 from opensvc_hb.linux.containers.guests import lost_namespace_text
 from opensvc_hb.linux.containers.podman_engine import PodmanEngine
 from opensvc_hb.linux.managers.external_manager import (
@@ -60,7 +63,7 @@ from .._findings import findings_of
 from .._keywords import CHECK, argument_list, optional_word, required_word
 from ._container_spec import DIGEST_LABEL
 from ._daemon_paths import forget_container
-from ._processes import EngineProcesses
+from ._processes import EngineProcesses, Role
 from ._run_options import commas_to_blanks, image_ref, named_in_options, split_env_values, split_options
 
 QUERY_LIMIT_S = 5.0
@@ -69,7 +72,6 @@ STOP_GRACE_S = 45  # the grace period of `podman stop`, for a container with a r
 _RUNNING_STATES = ("running", "paused", "stopping")
 _STARTABLE_STATES = ("configured", "created", "initialized", "exited", "stopped")
 _SHORT_FLAGS = re.compile(r"-[ditP]+")
-_ANONYMOUS_VOLUME = re.compile(r"[0-9a-f]{64}")
 
 
 def run_options(text: str) -> tuple[str, ...]:
@@ -111,21 +113,17 @@ class ManagedContainer(ExternallyManaged):
         self._podman = PodmanClient(context.run, COMMAND_LIMIT_S)
         self._records_dir = container_notes(context.runtime, context.svcname)
         self._container_id = ""
-        self._signalled_start: str | None = None  # the start time of the run that has had its stop signal
+        self._signalled_start: float | None = None  # the start time of the run that has had its stop signal
         self._has_direct_signal = False  # True if this stop has signalled the container without podman
         self.restart_warning = ""  # a warning if the last inspect found a restart policy, else ""
 
-    def inspect(self) -> _Inspection | None:
-        """Return podman's record of the container, None if there is none; raises ActionError."""
-        record = PodmanClient(self._context.run, QUERY_LIMIT_S).inspect(self.name)
-        if record is None:
-            return None
-        try:
-            self._container_id = str(record["Id"])
-            self.restart_warning = _restart_warning(record)
-            return _decode_inspection(record)
-        except (LookupError, TypeError, ValueError):
-            raise ActionError(f"podman does not tell of {self.name}: its record is incomplete") from None
+    def inspect(self) -> Container | None:
+        """Raises ActionError."""
+        found = PodmanClient(self._context.run, QUERY_LIMIT_S).container(self.name)
+        if found is not None:
+            self._container_id = found.id
+            self.restart_warning = "".join(restart_warnings(found))
+        return found
 
     def query(self) -> ManagerReply:
         """Return podman's state of the container; without processes it counts as down."""
@@ -152,7 +150,7 @@ class ManagedContainer(ExternallyManaged):
 
     def processes(self) -> tuple[Process, ...]:
         ids = self._container_ids()
-        return tuple(process.process for process in EngineProcesses("", "", ids).find()) if ids else ()
+        return EngineProcesses("", "", ids).of_roles(*Role) if ids else ()
 
     def order_start(self, limit_s: float) -> None:
         """Start the container; create it first if it is missing, outdated or unusable, or with `rm`."""
@@ -198,7 +196,7 @@ class ManagedContainer(ExternallyManaged):
     def _stop_by_podman(self) -> None:
         """Send the stop signal once; with a restart policy use `podman stop`, which prevents a restart."""
         found = self.inspect()
-        started_at = found.started_at if found else ""
+        started_at = found.started_at if found else 0.0
         if started_at == self._signalled_start:  # after a second signal a program may not save
             return
         if found and found.state == "paused":  # a paused container would not get the signal
@@ -411,43 +409,7 @@ class PodmanContainer(ExternallyManagedResource):
                 yield named._replace(name=named.name.partition(":")[0])  # podman creates any other volume
 
 
-def _restart_warning(inspect_json: Mapping[str, Any]) -> str:
-    """Return a message with the remedy if the container has a restart policy, otherwise ""."""
-    restart_policy = inspect_json.get("HostConfig", {}).get("RestartPolicy", {}).get("Name") or "no"
-    if restart_policy == "no":
-        return ""
-    return restart_warning("podman", str(inspect_json.get("Name")), restart_policy)
-
-
-class _Inspection(NamedTuple):
-    """What podman reports of a container."""
-
-    state: str
-    exit_code: int
-    started_at: str
-    stop_signal: str
-    labels: Mapping[str, str]
-    anonymous_volumes: Mapping[str, str]  # the volume's name for each path in the container
-
-
-def _decode_inspection(inspect_json: Mapping[str, Any]) -> _Inspection:
-    state = inspect_json["State"]
-    config = inspect_json.get("Config") or {}
-    anonymous_volumes = {}
-    for mount in inspect_json.get("Mounts") or ():
-        if _ANONYMOUS_VOLUME.fullmatch(str(mount.get("Name"))):
-            anonymous_volumes[str(mount.get("Destination"))] = mount["Name"]
-    return _Inspection(
-        state=str(state["Status"]),
-        exit_code=state.get("ExitCode") or 0,
-        started_at=str(state.get("StartedAt")),
-        stop_signal=str(config.get("StopSignal") or "TERM"),
-        labels=config.get("Labels") or {},
-        anonymous_volumes=anonymous_volumes,
-    )
-
-
-def _kept_volumes(found: _Inspection, args: Sequence[str]) -> Iterator[str]:
+def _kept_volumes(found: Container, args: Sequence[str]) -> Iterator[str]:
     """Yield `--volume` options that keep the container's anonymous volumes, which may hold data."""
     for path, volume in found.anonymous_volumes.items():
         if not any(path in argument for argument in args):

@@ -11,7 +11,6 @@ Source: the kernel's Documentation/block/pr.rst and linux/nvme_ioctl.h; NVMe Bas
 
 import ctypes
 import fcntl
-import os
 import struct
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -21,7 +20,7 @@ from opensvc_hb.agent.resource import ActionError, ResourceContext
 
 from ._disk_views import PathView, key_text
 from ._reservable_disks import ReservableDisk
-from ._sg_io import ReservationState
+from ._sg_io import ReservationState, open_device
 
 IOC_PR_REGISTER = 0x401870C8
 IOC_PR_RESERVE = 0x401070C9
@@ -71,21 +70,15 @@ class Report(NamedTuple):
 
 def request(device: str, number: int, argument: bytes) -> int:
     """Make a request of the kernel; return the disk's status, 0 for success. Raises OSError."""
-    device_fd = os.open(device, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
-    try:
-        status: int = fcntl.ioctl(device_fd, number, bytearray(argument), True)
-        return (status & STATUS_MASK) or status  # the kernel's codes for a failed path have only higher bits
-    finally:
-        os.close(device_fd)
+    with open_device(device) as file:
+        status: int = fcntl.ioctl(file.fileno(), number, bytearray(argument), True)
+    return (status & STATUS_MASK) or status  # the kernel's codes for a failed path have only higher bits
 
 
 def _send(device: str, opcode: int, words: tuple[int, int], data: ctypes.Array[ctypes.c_char]) -> int:
     # The command has the kernel's own time limit, because a timeout resets the controller.
-    namespace_fd = os.open(device, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
-    try:
-        namespace = fcntl.ioctl(namespace_fd, NVME_IOCTL_ID)
-    finally:
-        os.close(namespace_fd)
+    with open_device(device) as file:
+        namespace = fcntl.ioctl(file.fileno(), NVME_IOCTL_ID)
     command = COMMAND.pack(opcode, namespace, ctypes.addressof(data), len(data), *words)
     return request(device, NVME_IOCTL_IO_CMD, command)
 

@@ -6,6 +6,7 @@ Source: SPC-4, 6.15 (PERSISTENT RESERVE IN); sg_io_hdr in the kernel's include/s
 
 import ctypes
 import fcntl
+import io
 import os
 import struct
 from collections.abc import Callable
@@ -65,13 +66,16 @@ class ReservationState:
     holder: int | None
 
 
+def open_device(device: str) -> io.FileIO:
+    return io.FileIO(os.open(device, os.O_RDONLY | os.O_NONBLOCK))
+
+
 def reserve_in(device: str, service_action: int) -> bytes:
     reply_buffer = ctypes.create_string_buffer(REPLY_BYTES)
     sense_data = ctypes.create_string_buffer(SENSE_BYTES)
     cdb = struct.pack(">BB5xHB", RESERVE_IN_OPCODE, service_action, REPLY_BYTES, 0)
     command = ctypes.create_string_buffer(cdb, len(cdb))
-    device_fd = os.open(device, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
-    try:
+    with open_device(device) as file:
         for _ in range(MAX_TRIES):
             sg_io_header = SgIo(
                 interface_id=ord("S"),
@@ -84,13 +88,11 @@ def reserve_in(device: str, service_action: int) -> bytes:
                 sense=ctypes.addressof(sense_data),
                 limit_ms=int(SG_IO_TIMEOUT_S * 1000),
             )
-            fcntl.ioctl(device_fd, SG_IO, sg_io_header)
+            fcntl.ioctl(file.fileno(), SG_IO, sg_io_header)
             if sg_io_header.status == STATUS_GOOD and not sg_io_header.host_status:
                 return reply_buffer.raw
             if sg_io_header.status != CHECK_CONDITION or _sense_key(sense_data.raw) != UNIT_ATTENTION:
                 break
-    finally:
-        os.close(device_fd)
     raise OSError(f"status {sg_io_header.status:#x}, host {sg_io_header.host_status:#x}")
 
 

@@ -25,7 +25,6 @@ from opensvc_hb.agent.resource import (
     Resource,
     Severity,
     Status,
-    integer,
     scoped,
 )
 from opensvc_hb.linux import selinux
@@ -47,7 +46,7 @@ from opensvc_hb.linux.tracking.still_held import drbd_primaries
 
 from .._commands import run_logged
 from .._findings import is_installed
-from .._keywords import regex_converter, required_word
+from .._keywords import integer_from, regex_converter, required_word
 
 # How long a start waits for the peer: after a boot, DRBD may count a copy as outdated until both connect.
 CONNECT_WAIT_S = 5.0
@@ -74,13 +73,6 @@ _DEFAULTS: Mapping[str, str] = {
 _HOST_SECTION = re.compile(r"^\s*on\s+\"?([^\s\"{]+)\"?\s*{", re.MULTILINE)
 
 
-def parse_days(text: str) -> int:
-    days = integer(text)
-    if days < 0:
-        raise ValueError(f"'{text}' is not a number of days")
-    return days
-
-
 class DiskDrbd(Resource):
     """A DRBD resource: up where it is primary. `always_on` has no effect, because each node has a copy."""
 
@@ -102,7 +94,7 @@ class DiskDrbd(Resource):
             "Days between two online verifications of the replicas; a difference is repaired from the active "
             "node. With 0 there is none.",
             default=30,
-            convert=parse_days,
+            convert=integer_from(0, "a number of days"),
             kind=Kind.NUMBER,
         ),
         scoped(

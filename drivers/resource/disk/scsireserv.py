@@ -11,7 +11,6 @@ While a silent node may still write, a stop keeps the reservation, which then co
 """
 
 import contextlib
-import shutil
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import chain
@@ -35,7 +34,7 @@ from opensvc_hb.linux.storage.device_use import is_claimed
 from opensvc_hb.linux.storage.lockouts import Lockout, LockoutRecord, PersistentlyReservedDisks
 
 from .._commands import os_errors_as
-from .._findings import findings_of
+from .._findings import findings_of, is_installed
 from ._disk_views import OUR_TYPE_TEXT, DiskView, key_text
 from ._known_connections import KnownConnections
 from ._multipath_keys import configured_key, key_problem
@@ -158,7 +157,7 @@ class DiskScsireserv(Resource):
             raise ActionError(f"{scan.unsupported[0]} takes no reservations")
         if not scan.disks:
             raise ActionError("no block device of the service is found")
-        if not all(disk.is_nvme for disk in scan.disks) and not self._has_tool(SG_PERSIST):
+        if not all(disk.is_nvme for disk in scan.disks) and not is_installed(SG_PERSIST, self.tools_path):
             raise ActionError(NO_TOOL.text)
         return scan.disks
 
@@ -195,20 +194,12 @@ class DiskScsireserv(Resource):
         with contextlib.suppress(ActionError):  # without the record, the node is only reset sooner
             self._record_lasting([view.disk.name for view in views if reservations.outlasts_power_cut(view)])
 
-    def _record_lasting(self, disk_names: Sequence[str]) -> None:
+    def _record_lasting(self, disk_names: Sequence[str], keeps_others: bool = True) -> None:
         """Tell the guardian for which disks it may wait (`core/lease/replica_wait.py`)."""
-        rids = [resource.rid for resource in self.context.service_resources()]
+        rids = [resource.rid for resource in self.context.service_resources()] if keeps_others else []
+        record = PersistentlyReservedDisks(self.context.runtime, self.context.svcname)
         with os_errors_as("the reserved disks cannot be recorded"):
-            PersistentlyReservedDisks(self.context.runtime, self.context.svcname).write(
-                self.rid, disk_names, rids
-            )
-
-    def _forget_lasting_of_service(self) -> None:
-        """A file system and its volume group have a reservation each, for the same disks."""
-        with os_errors_as("the reserved disks cannot be recorded"):
-            PersistentlyReservedDisks(self.context.runtime, self.context.svcname).write(
-                self.rid, (), all_rids=()
-            )
+            record.write(self.rid, disk_names, rids)
 
     @property
     def _lockout_record(self) -> LockoutRecord:
@@ -262,7 +253,8 @@ class DiskScsireserv(Resource):
             if not view.has_lapsed(self.key):
                 continue
             # A registration that hangs could arrive after a takeover, and let the queued writes through.
-            self._forget_lasting_of_service()
+            # A file system and its volume group have a reservation each, for the same disks.
+            self._record_lasting([], keeps_others=False)
             # Asked last, because a disk may take longer to answer than a lease lasts.
             if not self._ask_permit().get("may_reserve"):
                 raise ActionError(f"{disk.device} is not reserved: another node may have taken over")
@@ -379,7 +371,7 @@ class DiskScsireserv(Resource):
 
     def _lacks_tool(self) -> bool:
         """Tell whether sg_persist is missing, unless all disks are known to be NVMe."""
-        if self._has_tool(SG_PERSIST):
+        if is_installed(SG_PERSIST, self.tools_path):
             return False
         try:
             disks = self._find_disks().disks
@@ -387,11 +379,8 @@ class DiskScsireserv(Resource):
             return True
         return not disks or not all(disk.is_nvme for disk in disks)
 
-    def _has_tool(self, name: str) -> bool:
-        return shutil.which(name, path=self.tools_path) is not None
-
     def _multipath_findings(self, maps: Sequence[ReservableDisk]) -> list[Finding]:
-        if not self._has_tool("mpathpersist"):
+        if not is_installed("mpathpersist", self.tools_path):
             fix = install_command("multipath-tools")
             return [Finding("mpathpersist is not installed", fix)]
         try:

@@ -30,7 +30,7 @@ from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.storage import device_mapper
 from opensvc_hb.linux.storage.device_use import DeviceProbe, is_claimed, wait_for_release
-from opensvc_hb.linux.storage.disk_names import announce_to_udev, disk_name, disks_with
+from opensvc_hb.linux.storage.disk_names import announce_to_udev, device_link, disk_name, disks_with
 from opensvc_hb.linux.storage.disks import (
     Disk,
     device_number,
@@ -336,7 +336,7 @@ class DeviceFileSystem(FileSystem):
         own_path = self.device_path()
         if mapper_path(source) == mapper_path(self.dev) or (name is not None and name == disk_name(self.dev)):
             return True
-        path = source if name is None else name.link
+        path = device_link(source)
         major_minor = device_number(path)
         if major_minor is None or own_path is None or major_minor != device_number(own_path):
             return False
@@ -418,8 +418,7 @@ class DeviceFileSystem(FileSystem):
 
         The device is probed only if sysfs lists its file system, so a status never claims a free device.
         """
-        name = disk_name(self.dev)
-        disk = disk_at(self.dev if name is None else name.link, self.sys_path)
+        disk = disk_at(device_link(self.dev), self.sys_path)
         if disk is None or self.own_mounts(self.mounts()) or not disk.has_open_file_system(self.sys_path):
             return []
         try:

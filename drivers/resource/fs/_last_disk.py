@@ -28,7 +28,8 @@ class DiskMemory(NamedTuple):
         return last_disks.last_disk_file(self.context.var, self.context.svcname, self.rid)
 
     def describe(self, disk: Disk) -> UsedDisk:
-        return UsedDisk(self.dev, disk.lasting_id, self._read_uuid(disk), last_disks.attachment_of(disk))
+        fs_uuid = read_uuid(self.context, disk.path)
+        return UsedDisk(self.dev, disk.lasting_id, fs_uuid, last_disks.attachment_of(disk))
 
     def note(self, used: UsedDisk, find_own_disk: Callable[[], Disk | None]) -> None:
         """Remember the running node's disk; `find_own_disk` returns what `dev` means here, if it exists."""
@@ -86,13 +87,15 @@ class DiskMemory(NamedTuple):
 
     def _other_disk(self, last: UsedDisk, disk: Disk) -> OtherDisk | None:
         return last_disks.other_disk(
-            last, disk, lambda: self._read_uuid(disk), self.sys_path, self.may_span_disks
+            last, disk, lambda: read_uuid(self.context, disk.path), self.sys_path, self.may_span_disks
         )
 
-    def _read_uuid(self, disk: Disk) -> str:
-        """Return the UUID of a device's file system; "" if it is unknown."""
-        try:
-            argv = ["blkid", "-p", "-o", "value", "-s", "UUID", disk.path]
-            return self.context.run(argv, PROBE_TIMEOUT_S).stdout.strip()
-        except ActionError:
-            return ""
+
+def read_uuid(context: ResourceContext, device: str) -> str:
+    """Return the UUID of a device's file system; "" if it is unknown."""
+    try:
+        return context.run(
+            ["blkid", "-p", "-o", "value", "-s", "UUID", device], PROBE_TIMEOUT_S
+        ).stdout.strip()
+    except ActionError:
+        return ""

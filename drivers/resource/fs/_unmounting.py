@@ -8,6 +8,7 @@ A process may have mounts of its own: a container, a program of systemd with `Pr
 reaches those that follow ours; one that was copied stays, and keeps the file system alive.
 """
 
+import re
 import signal
 import sys
 import time
@@ -17,7 +18,7 @@ from pathlib import Path
 from opensvc_hb.agent.resource import ActionError, CommandResult, Holding, HoldingKind, ResourceContext
 from opensvc_hb.linux.storage.mount_namespaces import (
     Namespace,
-    ids_with_copies,
+    ids_with_copies_in,
     namespace_of,
     other_namespaces,
 )
@@ -110,7 +111,8 @@ class Unmounter:
             for release in (self._sync, self._server.release, self._server.expire_clients):
                 if release(mount) and self._try_unmount(mount, namespace):
                     return
-        holder_tests = [mount_user_test(ids_with_copies(mount, self._proc_path), mount.device)]
+        mount_ids = ids_with_copies_in(mount, other_namespaces(self._proc_path))
+        holder_tests = [mount_user_test(mount_ids, mount.device)]
         if namespace is not None:
             # As a last resort, end all processes of the namespace: a user's namespace may lock the mount.
             holder_tests.append(lambda pid_dir: namespace_of(pid_dir) == namespace.inode)
@@ -188,18 +190,12 @@ def read_ns_mounts(context: ResourceContext, namespaces: Sequence[Namespace]) ->
     """Return the namespaces with complete mount tables, read from inside; ActionError on timeout."""
     if not namespaces:
         return ()
-    args = []
+    args: list[str] = []
     for namespace in namespaces:
-        for arg in (namespace.pid, namespace.inode):
-            args.append(str(arg))
-    helper_output = context.run([*HELPER_ARGV, "list", *args], QUERY_TIMEOUT_S).stdout
-    mountinfos: list[tuple[int, int, list[str]]] = []
-    for line in helper_output.splitlines():
-        if line.startswith("# "):
-            mountinfos.append((int(line.split()[1]), int(line.split()[2]), []))
-        elif mountinfos:
-            mountinfos[-1][2].append(line)
-    return tuple(Namespace(pid, inode, parse_mountinfo("\n".join(lines))) for pid, inode, lines in mountinfos)
+        args += (str(namespace.pid), str(namespace.inode))
+    output = context.run([*HELPER_ARGV, "list", *args], QUERY_TIMEOUT_S).stdout
+    tables = re.findall(r"(?ms)^# (\d+) (\d+)$(.*?)(?=^# |\Z)", output)
+    return tuple(Namespace(int(pid), int(inode), parse_mountinfo(table)) for pid, inode, table in tables)
 
 
 def unmount_in(context: ResourceContext, namespace: Namespace, mnt: str, timeout_s: float) -> CommandResult:

@@ -5,7 +5,9 @@ device is free when nobody has another one mounted.
 """
 
 import contextlib
+import functools
 import os
+import re
 from collections.abc import Callable, Sequence
 
 from opensvc_hb.agent.resource import ActionError
@@ -40,18 +42,12 @@ class FsBtrfs(DeviceFileSystem):
             return lambda mount: mount.fs_type == "btrfs" and mount.source == self.dev
         disks = {path, *self._member_disks(path)}
         devno = device_number(path)
-        own_by_source: dict[str, bool] = {}
 
-        def is_own(mount: Mount) -> bool:
-            if mount.fs_type != "btrfs":
-                return False
-            if mount.source not in own_by_source:
-                own_by_source[mount.source] = (
-                    mount.source in disks or device_number(mount.source) == devno != ""
-                )
-            return own_by_source[mount.source]
+        @functools.cache
+        def is_own_source(source: str) -> bool:
+            return source in disks or device_number(source) == devno != ""
 
-        return is_own
+        return lambda mount: mount.fs_type == "btrfs" and is_own_source(mount.source)
 
     def own_mounts(self, mount_list: Sequence[Mount]) -> tuple[Mount, ...]:
         """Return all mounts of our subvolume, except those of the service's other resources."""
@@ -62,18 +58,9 @@ class FsBtrfs(DeviceFileSystem):
 
     def is_our_subtree(self, mount: Mount, on_mnt: Sequence[Mount]) -> bool:
         """Tell whether a mount shows our subvolume, or a directory of it."""
-        subvolume_options = {
-            option for option in self.mount_options if option.startswith(("subvol=", "subvolid="))
-        }
-        ids = set()
-        for entry in on_mnt[-1:]:
-            for option in entry.options:
-                if option.startswith("subvolid="):
-                    ids.add(option)
-        subvolumes = {
-            f"subvol=/{choice[7:].lstrip('/')}" if choice.startswith("subvol=") else choice
-            for choice in subvolume_options
-        }
+        ids = {option for option in on_mnt[-1].options if option.startswith("subvolid=")} if on_mnt else set()
+        stated = {re.sub("^subvol=/*", "subvol=/", option) for option in self.mount_options}
+        subvolumes = {option for option in stated if option.startswith(("subvol=", "subvolid="))}
         return bool((ids or subvolumes) & mount.options)
 
     def _member_disks(self, path: str) -> frozenset[str]:

@@ -5,11 +5,11 @@
 A password in `mnt_opt` goes to mount in a file that root alone can read: everybody sees its arguments.
 """
 
-import os
 from collections.abc import Mapping
 from pathlib import Path
 
 from opensvc_hb.agent.resource import Names
+from opensvc_hb.node.state_file import StateFile
 
 from .._commands import os_errors_as
 from ._file_system import fs_keywords
@@ -52,11 +52,7 @@ class FsCifs(NetworkFileSystem):
             return
         try:
             with os_errors_as(f"{self._secret_file}: cannot be written"):
-                self._secret_file.parent.mkdir(parents=True, exist_ok=True)
-                self._secret_file.unlink(missing_ok=True)
-                secret_fd = os.open(self._secret_file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
-                with os.fdopen(secret_fd, "w", encoding="utf-8") as file:
-                    file.writelines(lines)
+                StateFile(self._secret_file, str, mode=0o600).write("".join(lines))
             super().mount()
         finally:
             self._secret_file.unlink(missing_ok=True)

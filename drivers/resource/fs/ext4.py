@@ -1,5 +1,6 @@
 """ext2, ext3 and ext4 file systems: `[fs#N] type = ext4`."""
 
+import io
 import os
 import struct
 import threading
@@ -72,11 +73,8 @@ def read_superblock(path: str) -> Superblock | None:
 
 def _read_into(path: str, superblocks: list[Superblock]) -> None:
     try:
-        device_fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
-        try:
-            block_bytes = os.pread(device_fd, _SUPERBLOCK_BYTES, _SUPERBLOCK_OFFSET)
-        finally:
-            os.close(device_fd)
+        with io.FileIO(path) as device:
+            block_bytes = os.pread(device.fileno(), _SUPERBLOCK_BYTES, _SUPERBLOCK_OFFSET)
         mounts, mounts_max, magic, state = _MOUNT_COUNTS.unpack_from(block_bytes, 0x34)
         checked_s, period_s = _CHECK_TIMES.unpack_from(block_bytes, 0x40)
         (feature_flags,) = struct.unpack_from("<I", block_bytes, 0x5C)

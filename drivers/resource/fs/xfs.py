@@ -10,7 +10,8 @@ from opensvc_hb.linux.storage.disks import device_number
 
 from .._findings import findings_of
 from ._device import DeviceFileSystem
-from ._file_system import PROBE_TIMEOUT_S, fs_keywords, parse_device
+from ._file_system import fs_keywords, parse_device
+from ._last_disk import read_uuid
 
 
 class FsXfs(DeviceFileSystem):
@@ -41,18 +42,11 @@ class FsXfs(DeviceFileSystem):
             for mount in self.mounts()
             if mount.fs_type == "xfs" and mount.device != own_device and "nouuid" not in mount.options
         }
-        uuid = self._read_uuid(self.device_path()) if own_device and other_xfs_mounts else None
+        uuid = read_uuid(self.context, str(self.device_path())) if own_device and other_xfs_mounts else ""
         for mount in other_xfs_mounts.values():
-            if uuid and self._read_uuid(mount.source) == uuid:
+            if uuid and read_uuid(self.context, mount.source) == uuid:
                 return (
                     f"{mount.source}, a copy of {self.dev}, is mounted on {mount.mount_point}, and the "
                     "kernel mounts no two xfs with one UUID: unmount the copy, then mount it with -o nouuid"
                 )
         return ""
-
-    def _read_uuid(self, device: str | None) -> str | None:
-        try:
-            argv = ["blkid", "-p", "-o", "value", "-s", "UUID", str(device)]
-            return self.context.run(argv, PROBE_TIMEOUT_S).stdout.strip() or None
-        except ActionError:
-            return None

@@ -7,7 +7,6 @@ clients whose names it cannot resolve. Source: exports(5), exportfs(8).
 
 import contextlib
 import fcntl
-import os
 import re
 import time
 from collections.abc import Iterator, Sequence
@@ -18,6 +17,7 @@ from opensvc_hb.agent.resource import ActionError, Finding, ResourceContext
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.managers.remedies import install_command
 from opensvc_hb.linux.storage.mounts import unescaped
+from opensvc_hb.node.state_file import StateFile
 
 from .._commands import os_errors_as
 
@@ -155,12 +155,7 @@ def _delete_from_etab(etab_path: Path, stale_exports: frozenset[Export]) -> None
     with _lock_etab(etab_path):
         etab_lines = etab_path.read_text(errors="surrogateescape").splitlines()
         kept_lines = [line for line in etab_lines if not stale_exports.intersection(parse_etab(line))]
-        temp_path = etab_path.with_name("etab.tmp")
-        with temp_path.open("w", errors="surrogateescape") as file:
-            file.writelines(f"{line}\n" for line in kept_lines)
-            file.flush()
-            os.fsync(file.fileno())
-        temp_path.replace(etab_path)
+        StateFile(etab_path, str, durable=True).write("".join(f"{line}\n" for line in kept_lines))
 
 
 @contextlib.contextmanager

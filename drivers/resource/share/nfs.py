@@ -418,11 +418,7 @@ class ShareNfs(Resource):
 
     def _saved_clients(self) -> tuple[tuple[str, str], ...]:
         """Return the clients in our exports file, each as (name in etab, configured name)."""
-        try:
-            saved_lines = self.file.read_text().splitlines()
-        except OSError:
-            return ()
-        matches = (_EXPORTS_FILE_LINE.fullmatch(line) for line in saved_lines)
+        matches = map(_EXPORTS_FILE_LINE.fullmatch, text_of(self.file).splitlines())
         return tuple((match.group(1), match.group(2)) for match in matches if match)
 
     def _write_exports_file(self, location: PathMounts, by_client: dict[str, exports.Export]) -> None:
@@ -445,7 +441,4 @@ class ShareNfs(Resource):
             self.context.warning(f"{risk_text}: {self.file}: {error.strerror}")
 
     def _is_nfsd_running(self) -> bool:
-        try:
-            return int((self.proc_path / "fs/nfsd/threads").read_text()) > 0
-        except (OSError, ValueError):
-            return False
+        return text_of(self.proc_path / "fs/nfsd/threads") not in ("", "0")

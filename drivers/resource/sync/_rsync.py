@@ -16,12 +16,14 @@ from functools import partial
 from opensvc_hb.agent.resource import (
     ActionError,
     CommandResult,
+    Peer,
     ResourceContext,
     Status,
     SyncResource,
     remote,
     synchronize,
 )
+from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.tracking.data_paths import is_below
 from opensvc_hb.linux.tracking.started_flag import started_at
 
@@ -157,6 +159,15 @@ class RsyncCopy(SyncResource):
 
     # -- a transfer -----------------------------------------------------------------------
 
+    def run_on(
+        self, peer: Peer, argv: Sequence[str], limit_s: float = remote.ANSWER_LIMIT_S
+    ) -> CommandResult:
+        """Run a program on another node; raises ActionError if ssh fails."""
+        result = self.context.run(list(remote.ssh_argv(peer.node, argv)), limit_s)
+        if result.status == remote.SSH_FAILED:
+            raise ActionError(remote.reason_of(result.stderr, result.stdout, result.status))
+        return result
+
     def rsync(
         self, options: Sequence[str], sources: Sequence[str], destination: str, accepted: Sequence[int] = ()
     ) -> CommandResult:
@@ -274,8 +285,5 @@ def transfer_summary(result: CommandResult) -> str:
 
 
 def _read_stamp(path: str) -> float | None:
-    try:
-        with open(path, encoding="ascii", errors="replace") as file:  # noqa: PTH123  # for speed
-            return synchronize.stamp_time(file.read())
-    except OSError:
-        return None
+    text = text_of(path)
+    return synchronize.stamp_time(text) if text else None  # parsing needs a slow import

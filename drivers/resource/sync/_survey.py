@@ -123,14 +123,9 @@ class Survey:
         return False
 
     def digest_of(self, name: bytes) -> bytes | None:
-        digest = hashlib.sha256()
-        try:
-            with open_regular(self._sources.path_of(name)) as file:
-                while block := file.read(1 << 20):
-                    digest.update(block)
-        except OSError:
-            return None
-        return digest.hexdigest().encode()
+        with contextlib.suppress(OSError), open_regular(self._sources.path_of(name)) as file:
+            return hashlib.file_digest(file, "sha256").hexdigest().encode()
+        return None
 
     def names_of(self, kind: Database) -> list[bytes]:
         return [name for name, database in self.databases.items() if database is kind]

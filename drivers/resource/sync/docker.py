@@ -12,7 +12,7 @@ import subprocess
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from opensvc_hb.agent.resource import ActionError, CommandResult, Peer, Status, remote, scoped
+from opensvc_hb.agent.resource import ActionError, Peer, Status, remote, scoped
 from opensvc_hb.linux.containers.clients import DockerClient, is_pinned
 from opensvc_hb.linux.containers.image_transfer import pipe_image
 
@@ -57,7 +57,7 @@ class DockerImages(Rsync):
         for image, container in self._by_image().items():
             program = container.client_command(())
             here = DockerClient(self.context.run, remote.ANSWER_LIMIT_S, program)
-            there = DockerClient(functools.partial(self._run_on, peer), remote.ANSWER_LIMIT_S, program[:1])
+            there = DockerClient(functools.partial(self.run_on, peer), remote.ANSWER_LIMIT_S, program[:1])
             image_id = here.image_id(image)
             if image_id is None:
                 raise ActionError(f"there is no image {image} here")
@@ -81,12 +81,6 @@ class DockerImages(Rsync):
             for sibling in self.context.service_resources()
             if isinstance(sibling, DockerContainer) and sibling.daemon is None
         }
-
-    def _run_on(self, peer: Peer, argv: Sequence[str], limit_s: float) -> CommandResult:
-        result = self.context.run(list(remote.ssh_argv(peer.node, argv)), limit_s)
-        if result.status == remote.SSH_FAILED:
-            raise ActionError(remote.reason_of(result.stderr, result.stdout, result.status))
-        return result
 
     def _pipe_image(self, save_argv: Sequence[str], load_argv: Sequence[str]) -> str:
         """Pipe `save_argv` into `load_argv`; return their error output."""

@@ -27,15 +27,13 @@ from opensvc_hb.agent.resource import (
     absolute_path,
     arguments,
     boolean,
-    integer,
-    remote,
     scoped,
     seconds,
     synchronize,
 )
 from opensvc_hb.linux.tracking.started_flag import started_at
 
-from .._keywords import argument_list, word_list
+from .._keywords import argument_list, integer_from, word_list
 from ._peer_writes import PeerWrites
 from ._rsync import TARGET_KINDS, RsyncCopy, files_text
 from ._set_aside import note_of, read_records
@@ -77,20 +75,6 @@ def refuse_snapshot(text: str) -> bool:
     if boolean(text):
         raise ValueError("snapshots are not available: the files would be copied while they are written")
     return False
-
-
-def parse_bwlimit(text: str) -> int:
-    kib = integer(text)
-    if kib <= 0:
-        raise ValueError(f"'{text}' is not a positive number of KiB a second")
-    return kib
-
-
-def parse_mebibytes(text: str) -> int:
-    kib = integer(text)
-    if kib < 0:
-        raise ValueError(f"'{text}' is not a number of MiB")
-    return kib
 
 
 class Rsync(RsyncCopy):
@@ -146,13 +130,13 @@ class Rsync(RsyncCopy):
         Keyword(
             "bwlimit",
             "Maximum KiB a second of a transfer; by default no limit.",
-            convert=parse_bwlimit,
+            convert=integer_from(1, "a positive number of KiB a second"),
             kind=Kind.NUMBER,
         ),
         scoped(
             "keep_replaced",
             "MiB that the other node keeps of the files that copies delete or replace; 0 for nothing.",
-            convert=parse_mebibytes,
+            convert=integer_from(0, "a number of MiB"),
             default=1024,
             kind=Kind.NUMBER,
         ),
@@ -359,9 +343,5 @@ class Rsync(RsyncCopy):
         return expanded_paths
 
     def _require_mounted(self, peer: Peer, mount_point: str) -> None:
-        argv = remote.ssh_argv(peer.node, ("mountpoint", "-q", mount_point))
-        rsync_result = self.context.run(list(argv), remote.ANSWER_LIMIT_S)
-        if rsync_result.status == remote.SSH_FAILED:
-            raise ActionError(remote.reason_of(rsync_result.stderr, rsync_result.stdout, rsync_result.status))
-        if rsync_result.status != 0:
+        if self.run_on(peer, ("mountpoint", "-q", mount_point)).status != 0:
             raise ActionError(f"dstfs {mount_point} is not mounted on {peer.node}")

@@ -162,8 +162,7 @@ class InternalSync(RsyncCopy):
         return [f"/.{path}" for path in paths if path.startswith("/") and os.path.lexists(path)]
 
     def _make_folder(self, peer: Peer, folder: str) -> None:
-        argv = remote.ssh_argv(peer.node, ("mkdir", "-p", folder))
-        result = self.context.run(list(argv), remote.ANSWER_LIMIT_S)
+        result = self.run_on(peer, ("mkdir", "-p", folder))
         if result.status != 0:
             raise ActionError(remote.reason_of(result.stderr, result.stdout, result.status))
 

@@ -8,11 +8,14 @@ The other methods raise ActionError if the program is missing or does not end.
 import json
 import re
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from datetime import datetime
 from typing import Any, ClassVar
 
 from opensvc_hb.errors import ActionError
-from opensvc_hb.linux.containers.socket_activation import NO_ENGINE_OPTION, would_undo_stop
+from opensvc_hb.linux.containers.docker_api import parsing_docker_reply
+from opensvc_hb.linux.containers.docker_engine import Container, parse_entry
+from opensvc_hb.linux.containers.socket_activation import NO_ENGINE_OPTION, ActivatedSocket
 from opensvc_hb.linux.managers.systemd_unit import Run
 from opensvc_hb.linux.process.bounded_io import CommandResult
 
@@ -133,7 +136,7 @@ class DockerClient(Client):
     _data_root_field = "DockerRootDir"
 
     def _call(self, *arguments: str) -> CommandResult:
-        if self._program == (self.engine,) and would_undo_stop():
+        if self._program == (self.engine,) and ActivatedSocket().would_undo_stop():
             return super()._call(NO_ENGINE_OPTION, *arguments)
         return super()._call(*arguments)
 
@@ -143,6 +146,14 @@ class PodmanClient(Client):
 
     engine = "podman"
     _data_root_field = "Store.GraphRoot"
+
+    def container(self, name: str) -> Container | None:
+        record = self.inspect(name)
+        try:
+            with parsing_docker_reply():
+                return None if record is None else replace(parse_entry(record), engine=self.engine)
+        except ActionError:
+            raise ActionError(f"podman does not tell of {name}: its record is incomplete") from None
 
     def inspect(self, name: str) -> Mapping[str, Any] | None:
         """Return podman's record of a container; None if there is none."""

@@ -190,9 +190,7 @@ class Containers(ExternallyManaged):
         self._docker_error = ""  # why the docker daemon could not be queried
         self._engine_rests_until = -math.inf
         self.is_stopping = False  # set for a stop: then the containers are up while any of them runs
-        self.failed: list[
-            Container
-        ] = []  # the containers that the last query found down, and that should run
+        self.failed: list[Container] = []  # those that should run, and that the last query found down
         self.missing: list[str] = []  # the services that it found with too few containers
         self.has_failed = False  # True if one of these lists is not empty
         self.awaits_restart = False  # True if, in addition, each failed container had a restart policy
@@ -293,12 +291,7 @@ class Containers(ExternallyManaged):
         # shutil.which would load three compression libraries into the guardian's locked memory.
         if not names or not any(os.access(f"{folder}/podman", os.X_OK) for folder in os.get_exec_path()):
             return
-        for name in names:
-            record = self._podman.inspect(name)
-            if record is None:
-                continue
-            with parsing_docker_reply():
-                container = replace(parse_entry(record), engine="podman")
+        for container in filter(None, map(self._podman.container, names)):
             # Podman has no daemon, and keeps reporting a killed container as "running".
             died_unnoticed = container.is_alive and not processes_of({container.id})
             yield replace(container, state="dead") if died_unnoticed else container

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from opensvc_hb.linux.containers.commands import ComposeCall, ComposeLine, compose_line
 from opensvc_hb.linux.containers.compose import DEFAULT_FILES, Compose
-from opensvc_hb.linux.kernel_files import all_pids, command_line, text_of
+from opensvc_hb.linux.kernel_files import all_pids, command_line, status_field
 from opensvc_hb.linux.process.table import read_pid, ticks_now
 
 _CHANGING_VERBS = frozenset({"up", "down", "create", "start", "stop", "restart", "rm", "scale"})
@@ -42,10 +42,9 @@ def _may_use_engine(pid: int, socket: str) -> bool:
     """Any user can give a process the name of compose, and a container may have an engine of its own."""
     if not Path(f"/proc/{pid}/root{os.path.realpath(socket)}").samefile(socket):
         return False
-    fields = dict(re.findall(r"(?m)^(Uid|Gid|Groups):(.*)", text_of(f"/proc/{pid}/status")))
     socket_status = Path(socket).stat()
-    users = fields.get("Uid", "").split()
-    groups = f"{fields.get('Gid', '')} {fields.get('Groups', '')}".split()
+    users = status_field(pid, "Uid")
+    groups = status_field(pid, "Gid") + status_field(pid, "Groups")
     return "0" in users or str(socket_status.st_uid) in users or str(socket_status.st_gid) in groups
 
 

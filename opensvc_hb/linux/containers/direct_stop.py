@@ -13,7 +13,7 @@ from opensvc_hb.linux.containers.declared import PROJECT, processes_of, total_gr
 from opensvc_hb.linux.containers.docker_engine import Container
 from opensvc_hb.linux.containers.engine_files import container_id_of, containers_in_files
 from opensvc_hb.linux.process.table import Process, signal_process
-from opensvc_hb.linux.process.terminate import wait_for_exit
+from opensvc_hb.linux.process.terminate import signal_until_gone, wait_for_exit
 
 GRACE_S = 1.0  # one container that ignores its signal must not use up the time of all unmounts
 KILL_LIMIT_S = 2.0
@@ -37,14 +37,7 @@ def end_containers(containers: Sequence[Container], deadline: float) -> bool:
     processes = processes_of(own.keys())
     send_stop_signals(processes, own)
     wait_for_exit(processes, min(total_grace_s(containers), deadline - boottime()))
-    give_up_at = boottime() + KILL_LIMIT_S
-    while True:
-        processes = processes_of(own.keys())
-        if not processes or boottime() >= give_up_at:
-            return not processes
-        for process in processes:
-            signal_process(process, signal.SIGKILL)
-        wait_for_exit(processes, give_up_at - boottime())
+    return not signal_until_gone(lambda: processes_of(own.keys()), signal.SIGKILL, KILL_LIMIT_S)
 
 
 def send_stop_signals(processes: Sequence[Process], containers: Mapping[str, Container]) -> None:

@@ -15,7 +15,7 @@ from typing import Any
 
 from opensvc_hb.errors import ActionError, plain_text
 from opensvc_hb.linux.clock import boottime
-from opensvc_hb.linux.containers.socket_activation import would_undo_stop
+from opensvc_hb.linux.containers.socket_activation import ActivatedSocket
 from opensvc_hb.linux.process.bounded_io import LimitedStream, TooLongError
 from opensvc_hb.linux.process.secret_words import without_secrets
 
@@ -48,6 +48,7 @@ class Conversation:
 
     def __init__(self, path: str, limit_s: float | None, clock: Callable[[], float] = boottime) -> None:
         self._socket_path = path
+        self._activated = ActivatedSocket(path)
         self._limit_s = limit_s  # the time limit for all requests together; None for no limit
         self._clock = clock
         self._deadline = None if limit_s is None else clock() + limit_s
@@ -79,7 +80,7 @@ class Conversation:
 
     def _http_request(self, method: str, target: str, data: str = "") -> tuple[int, bytes, bytes]:
         """Send one HTTP 1.0 request; return the status, headers and body of the answer."""
-        if would_undo_stop(self._socket_path):
+        if self._activated.would_undo_stop():
             raise EngineDownError("docker daemon is not running")
         type_header = "Content-Type: application/json\r\n" if data else ""
         header = f"{method} {target} HTTP/1.0\r\nHost: docker\r\n{type_header}Content-Length: {len(data)}\r\n"
@@ -96,7 +97,7 @@ class Conversation:
                 raise EngineTimeout(f"docker daemon does not answer within {self._limit_s:g} s") from None
             except OSError as error:
                 # A broken connection means that the daemon is down only if nothing listens on its socket now.
-                if would_undo_stop(self._socket_path) or not is_listening(self._socket_path):
+                if self._activated.would_undo_stop() or not is_listening(self._socket_path):
                     raise EngineDownError("docker daemon is not running") from None
                 raise _query_error(error) from error
         headers, _, body = response.partition(b"\r\n\r\n")

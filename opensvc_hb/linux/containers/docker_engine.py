@@ -360,14 +360,12 @@ def restart_warnings(container: Container) -> tuple[str, ...]:
     """Return why the node's daemon would start a container at a boot, with the remedy."""
     if container.restart_policy == "no":
         return ()
-    return (restart_warning(container.engine, container.name, container.restart_policy),)
-
-
-def restart_warning(engine: str, name: str, policy: str) -> str:
+    engine = container.engine
+    name = container.name
     remedy = f"{engine} update --restart=no {name}"
     if engine == "podman":
         remedy += f", or before podman 5.1: podman rm --force {name}"
-    return f"{engine} itself starts {name} again (--restart={policy}): {remedy}"
+    return (f"{engine} itself starts {name} again (--restart={container.restart_policy}): {remedy}",)
 
 
 def parse_entry(container: Mapping[str, Any]) -> Container:
@@ -456,12 +454,9 @@ def _parse_ports(network: Mapping[str, Any]) -> tuple[PublishedPort, ...]:
 
 
 def _parse_time(time_text: str) -> float:
-    """Convert a time of RFC 3339, with any fraction of a second, to seconds since 1970; 0 for none."""
-    time_match = re.fullmatch(r"(2.{18})(\.\d+)?(Z|[+-].{5})", time_text)
-    if time_match is None:
-        return 0.0
-    timestamp = datetime.fromisoformat(time_match[1] + time_match[3].replace("Z", "+00:00"))
-    return timestamp.timestamp() + float(time_match[2] or 0)
+    """Convert a time of RFC 3339 to seconds since 1970; 0 for none, which docker writes as the year 1."""
+    is_time = re.fullmatch(r"2.{18}(\.\d+)?(Z|[+-].{5})", time_text)
+    return datetime.fromisoformat(time_text).timestamp() if is_time else 0.0
 
 
 def _parse_image(details: Mapping[str, Any]) -> Image:

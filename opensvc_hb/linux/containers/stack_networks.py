@@ -8,7 +8,6 @@ Runs in: the process of an action or a query. The functions raise ActionError.
 """
 
 import contextlib
-import os
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import NamedTuple
@@ -18,7 +17,7 @@ from opensvc_hb.linux.containers.declared import PROJECT
 from opensvc_hb.linux.containers.docker_api import EngineRefusedError
 from opensvc_hb.linux.containers.docker_networks import LAN_DRIVERS, Network, Networks
 from opensvc_hb.linux.containers.stack import Stack, StackNetwork
-from opensvc_hb.linux.locks import lock_within, open_lock_in_new_folder
+from opensvc_hb.linux.locks import locked
 from opensvc_hb.linux.managers.external_manager import LogLine
 
 _LOCK_POLL_S = 0.02
@@ -35,13 +34,10 @@ def provide_networks(
     stack: Stack, others: Sequence[Stack], socket: str, runtime_dir: str, limit_s: float, log: LogLine
 ) -> None:
     """Make the networks of `stack`, and reserve the subnets of the `others`."""
-    lock_fd = open_lock_in_new_folder(f"{runtime_dir}/hb.docker-networks.lock")
-    try:
-        if not lock_within(lock_fd, limit_s, _LOCK_POLL_S):
+    with locked(f"{runtime_dir}/hb.docker-networks.lock", limit_s, _LOCK_POLL_S) as is_locked:
+        if not is_locked:
             raise ActionError(f"another start has been making docker's networks for {limit_s:g} s")
         _Provider(stack, others, Networks(socket), log).provide()
-    finally:
-        os.close(lock_fd)
 
 
 def subnet_conflicts(

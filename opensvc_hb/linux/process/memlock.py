@@ -7,11 +7,10 @@ thread, before others are started.
 """
 
 import contextlib
-import os
 from pathlib import Path
-from typing import Any
 
-from opensvc_hb.linux.libc import libc
+from opensvc_hb.linux.kernel_files import status_field
+from opensvc_hb.linux.libc import checked, libc
 
 _MCL_CURRENT = 1
 _MCL_FUTURE = 2
@@ -36,28 +35,21 @@ def trim_heap() -> None:
 
 def lock_all() -> None:
     """Lock the memory in use now, and other pages when first touched (mlockall with MCL_ONFAULT)."""
-    import ctypes  # imported late: only this function needs it
+    from ctypes import c_size_t, c_void_p  # imported late: only this function needs it
 
-    c_library = ctypes.CDLL(None, use_errno=True)
     trim_heap()
-    c_library.madvise.argtypes = (ctypes.c_void_p, ctypes.c_size_t, ctypes.c_int)
-
-    def call_libc(c_function: Any, *arguments: int) -> None:
-        if c_function(*arguments) != 0:
-            error_number = ctypes.get_errno()
-            raise OSError(error_number, os.strerror(error_number))
-
     try:
         for start_address, end_address in _file_mappings():
-            call_libc(c_library.madvise, start_address, end_address - start_address, _MADV_POPULATE_READ)
-        is_all_resident = not _is_swapped()
+            length = c_size_t(end_address - start_address)
+            checked(libc().madvise(c_void_p(start_address), length, _MADV_POPULATE_READ))
+        is_all_resident = status_field("self", "VmSwap")[:1] in ([], ["0"])
     except OSError:  # MADV_POPULATE_READ needs Linux 5.14
         is_all_resident = False
     if not is_all_resident:
-        call_libc(c_library.mlockall, _MCL_CURRENT)
+        checked(libc().mlockall(_MCL_CURRENT))
     # Later mappings are locked as they are touched: otherwise each thread's stack of 8 MiB
     # would be resident from its first moment.
-    call_libc(c_library.mlockall, _MCL_CURRENT | _MCL_FUTURE | _MCL_ONFAULT)
+    checked(libc().mlockall(_MCL_CURRENT | _MCL_FUTURE | _MCL_ONFAULT))
 
 
 def _file_mappings() -> list[tuple[int, int]]:
@@ -68,8 +60,3 @@ def _file_mappings() -> list[tuple[int, int]]:
             start_address, end_address = address_range.split("-")
             address_ranges.append((int(start_address, 16), int(end_address, 16)))
     return address_ranges
-
-
-def _is_swapped() -> bool:
-    status_text = Path("/proc/self/status").read_text(errors="replace")
-    return any(line.startswith("VmSwap:") and line.split()[1] != "0" for line in status_text.splitlines())

@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from opensvc_hb.linux.kernel_files import names_in, write_to
+from opensvc_hb.linux.kernel_files import names_in, status_field, write_to
 from opensvc_hb.linux.process.memlock import lock_all
 
 # Our real-time priority: above the lowest ones, far below the kernel's threads (50) and watchdogs (99).
@@ -138,20 +138,16 @@ def lock_memory() -> Grant:
 
 def _ignores_memlock_limit() -> bool:
     """Tell whether RLIMIT_MEMLOCK does not apply: CAP_IPC_LOCK in the initial user namespace."""
-    status_text = Path("/proc/self/status").read_text(encoding="utf-8", errors="replace")
-    capability_mask = next(line.split()[1] for line in status_text.splitlines() if line.startswith("CapEff:"))
+    [capability_mask] = status_field("self", "CapEff")
     is_initial_ns = Path("/proc/self/uid_map").read_text().split() == ["0", "0", str(2**32 - 1)]
     return is_initial_ns and bool(int(capability_mask, 16) >> _CAP_IPC_LOCK & 1)
-
-
-def protect_from_oom() -> Grant:
-    return _try_request("out-of-memory shield", str(OOM_PROTECTED), lambda: _write_oom_score(OOM_PROTECTED))
 
 
 def become_realtime(priority: int = PRIORITY, before: Sequence[Grant] = ()) -> tuple[Grant, ...]:
     """Request real-time priority, OOM protection and, unless `before` has that result, locked memory."""
     memory_grants = before or (lock_memory(),)
-    return (make_thread_realtime(priority), *memory_grants, protect_from_oom())
+    shield = _try_request("out-of-memory shield", str(OOM_PROTECTED), lambda: _write_oom_score(OOM_PROTECTED))
+    return (make_thread_realtime(priority), *memory_grants, shield)
 
 
 def drop_priority() -> tuple[Grant, ...]:

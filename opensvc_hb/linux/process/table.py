@@ -6,6 +6,7 @@ signal goes through a pidfd, taken before both are compared. Runs in: any thread
 
 from __future__ import annotations
 
+import contextlib
 import os
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
@@ -92,23 +93,27 @@ def with_ancestors(pid: int) -> frozenset[int]:
 def with_descendants(pids: Iterable[int], processes: Processes) -> list[int]:
     """Return these pids and those of all their descendants, parents first."""
     tree = list(pids)
+    roots = set(tree)
+    children: dict[int, list[int]] = {}
+    for process in processes.values():
+        if process.pid not in roots:
+            children.setdefault(process.parent, []).append(process.pid)
     for parent in tree:  # children are appended to the list, and visited by this same loop
-        for process in processes.values():
-            if process.parent == parent and process.pid not in tree:
-                tree.append(process.pid)
+        tree += children.pop(parent, ())
     return tree
 
 
+def is_current(process: Process) -> bool:
+    """Tell whether a process still has its number."""
+    current = read_pid(process.pid)
+    return current is not None and current.started_ticks == process.started_ticks
+
+
 def signal_process(process: Process, signum: int) -> None:
-    try:
+    with contextlib.suppress(OSError):  # the process has exited
         pidfd = pidfd_open(process.pid)
-    except OSError:
-        return
-    try:
-        process_now = read_pid(process.pid)
-        if process_now is not None and process_now.started_ticks == process.started_ticks:
-            pidfd_send_signal(pidfd, signum)
-    except OSError:
-        pass  # the process exited between the check and the signal
-    finally:
-        os.close(pidfd)
+        try:
+            if is_current(process):
+                pidfd_send_signal(pidfd, signum)
+        finally:
+            os.close(pidfd)

@@ -1,19 +1,26 @@
 """A process and all that it started, ended together: SIGTERM, a grace, SIGKILL.
 
-The tree is read once, before the first signal: what is orphaned later still belongs to it. Each process is
-held by a pidfd, so that a number used again hits nobody else.
+The tree is read once, before the first signal: what is orphaned later still belongs to it. A number that is
+used again hits nobody else: see `table`.
 """
 
 import contextlib
 import os
 import select
 import signal
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Sequence
 
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.kernel_files import bytes_of, command_line
-from opensvc_hb.linux.libc import pidfd_open, pidfd_send_signal
-from opensvc_hb.linux.process.table import Process, list_processes, read_pid, signal_process, with_descendants
+from opensvc_hb.linux.libc import pidfd_open
+from opensvc_hb.linux.process.table import (
+    Process,
+    is_current,
+    list_processes,
+    read_pid,
+    signal_process,
+    with_descendants,
+)
 
 LOGGED_GRACE_S = 10.0  # a grace period of at least this length is mentioned in the log
 KILLED_WITHIN_S = 5.0
@@ -27,12 +34,9 @@ POLL_MAX_MS = (1 << 31) - 1  # the limit of poll(2), 24 days; no action lasts th
 def terminate_tree(pid: int, grace_s: float) -> None:
     """End a process and its descendants; those that outlive SIGTERM by `grace_s` are killed."""
     processes = list_processes()
-    tree_pids = with_descendants([pid], processes) if pid in processes else []
-    with _open_pidfds(processes[tree_pid] for tree_pid in tree_pids) as pidfds:
-        live_pidfds = pidfds
-        for signum in (signal.SIGTERM, signal.SIGKILL):
-            signal_pidfds(live_pidfds, signum)
-            live_pidfds = still_running(live_pidfds, grace_s)
+    tree = [processes[each] for each in with_descendants([pid], processes)] if pid in processes else []
+    for signum in (signal.SIGTERM, signal.SIGKILL):
+        signal_and_wait(tree, signum, grace_s)
 
 
 def kill_offspring(pid: int, mark: str) -> None:
@@ -48,17 +52,11 @@ def kill_offspring(pid: int, mark: str) -> None:
         roots = [other for other in younger if other == pid or _has_mark(other, mark)]
         return [processes[other] for other in with_descendants(roots, processes) if processes[other].alive]
 
-    _signal_and_wait(find, signal.SIGKILL, OFFSPRING_KILLED_WITHIN_S)
+    signal_until_gone(find, signal.SIGKILL, OFFSPRING_KILLED_WITHIN_S)
 
 
 def _has_mark(pid: int, mark: str) -> bool:
     return mark.encode() in bytes_of(f"/proc/{pid}/environ").split(b"\0")
-
-
-def signal_pidfds(pidfds: Iterable[int], signum: int) -> None:
-    for pidfd in pidfds:
-        with contextlib.suppress(ProcessLookupError):  # the process has just exited
-            pidfd_send_signal(pidfd, signum)
 
 
 def end_after(
@@ -68,36 +66,50 @@ def end_after(
 
     `find_processes` is called again whenever the known processes have ended, because they may have forked.
     """
-    survivors = _signal_and_wait(find_processes, 0, wait_s)
+    survivors = signal_until_gone(find_processes, 0, wait_s)
     if survivors:
         action_text = (
             f"gets SIGTERM now and SIGKILL in {grace_s:.0f} s" if grace_s >= LOGGED_GRACE_S else "ended"
         )
         pids_text = ", ".join(f"{process.pid} ({command_of(process.pid)})" for process in survivors)
         log(f"still running after the stop, {action_text}: {pids_text}")
-        if _signal_and_wait(find_processes, signal.SIGTERM, grace_s):
-            _signal_and_wait(find_processes, signal.SIGKILL, KILLED_WITHIN_S)
+        if signal_until_gone(find_processes, signal.SIGTERM, grace_s):
+            signal_until_gone(find_processes, signal.SIGKILL, KILLED_WITHIN_S)
 
 
-def _signal_and_wait(find: Callable[[], Sequence[Process]], signum: int, limit_s: float) -> Sequence[Process]:
+def signal_until_gone(
+    find: Callable[[], Sequence[Process]], signum: int, limit_s: float
+) -> Sequence[Process]:
     """Send a signal (0: none) to processes and to their successors; return those left after `limit_s`."""
     deadline = boottime() + limit_s
     survivors = find()
     while survivors:
-        if signum:
-            for process in survivors:
-                signal_process(process, signum)
-        wait_for_exit(survivors, deadline - boottime())
+        signal_and_wait(survivors, signum, deadline - boottime())
         survivors = find()
         if boottime() >= deadline:
             break
     return survivors
 
 
+def signal_and_wait(processes: Sequence[Process], signum: int, limit_s: float) -> None:
+    for process in processes:
+        signal_process(process, signum)
+    wait_for_exit(processes, limit_s)
+
+
 def wait_for_exit(processes: Iterable[Process], limit_s: float) -> None:
     """Wait up to `limit_s` for these processes to end; they need not be our children."""
-    with _open_pidfds(processes) as pidfds:
-        still_running(pidfds, limit_s)
+    pidfds = []
+    with contextlib.ExitStack() as exit_stack:
+        for process in processes:
+            try:
+                pidfd = pidfd_open(process.pid)
+            except OSError:
+                continue
+            exit_stack.callback(os.close, pidfd)
+            if is_current(process):
+                pidfds.append(pidfd)
+        _have_ended(pidfds, limit_s)
 
 
 def wait_for_group(group: int, limit_s: float) -> None:
@@ -113,7 +125,7 @@ def ended_within(pid: int, limit_s: float) -> bool:
     """Tell whether a child ends within `limit_s`; it is not reaped."""
     pidfd = pidfd_open(pid)
     try:
-        return not still_running([pidfd], limit_s)
+        return _have_ended([pidfd], limit_s)
     finally:
         os.close(pidfd)
 
@@ -138,34 +150,11 @@ def is_our_cmd(argv: Sequence[str]) -> bool:
     return any(arg.rpartition("/")[2] in _OUR_COMMANDS or arg.startswith("opensvc_hb.") for arg in argv[:4])
 
 
-@contextlib.contextmanager
-def _open_pidfds(processes: Iterable[Process]) -> Iterator[list[int]]:
-    pidfds = []
-    with contextlib.ExitStack() as exit_stack:
-        for process in processes:
-            try:
-                pidfd = pidfd_open(process.pid)
-            except OSError:
-                continue
-            exit_stack.callback(os.close, pidfd)
-            current_process = read_pid(process.pid)
-            if current_process is not None and current_process.started_ticks == process.started_ticks:
-                pidfds.append(pidfd)
-        yield pidfds
-
-
-def still_running(pidfds: list[int], limit_s: float) -> list[int]:
-    """Wait up to `limit_s` on these pidfds; return those whose processes still run."""
-    poller = select.poll()
-    live_pidfds = list(pidfds)
-    for pidfd in live_pidfds:
-        poller.register(pidfd, select.POLLIN)
+def _have_ended(pidfds: Iterable[int], limit_s: float) -> bool:
     deadline = boottime() + limit_s
-    while live_pidfds:
-        exit_events = poller.poll(min(max(0.0, deadline - boottime()) * 1000, POLL_MAX_MS))
-        if not exit_events:
-            return live_pidfds
-        for pidfd, _event in exit_events:
-            poller.unregister(pidfd)
-            live_pidfds.remove(pidfd)
-    return live_pidfds
+    for pidfd in pidfds:
+        poller = select.poll()
+        poller.register(pidfd, select.POLLIN)
+        if not poller.poll(min(max(0.0, deadline - boottime()) * 1000, POLL_MAX_MS)):
+            return False
+    return True

@@ -58,6 +58,12 @@ def disk_name(device_spec: str) -> DiskName | None:
     return DiskName(tag_names[0], tag_value) if tag_names else None
 
 
+def device_link(device_spec: str) -> str:
+    """Return udev's link for a tag such as UUID=..., and any other path as it is. No disk is read."""
+    name = disk_name(device_spec)
+    return device_spec if name is None else name.link
+
+
 def disks_with(run: Callable[..., CommandResult], name: DiskName, sys_path: Path) -> tuple[str, ...]:
     """Return one path for each disk with this name; if udev knows none, blkid scans all disks.
 

@@ -66,12 +66,8 @@ def namespace_of(pid_dir: Path) -> int:
     return int(link_text[link_text.find("[") + 1 : -1])
 
 
-def ids_with_copies(mount: Mount, proc_path: Path) -> frozenset[int]:
-    """Return the ids of a mount and its copies in other namespaces, which are unmounted together."""
-    return ids_with_copies_in(mount, other_namespaces(proc_path))
-
-
 def ids_with_copies_in(mount: Mount, namespaces: Sequence[Namespace]) -> frozenset[int]:
+    """Return the ids of a mount and its copies in other namespaces, which are unmounted together."""
     mount_key = (mount.device, mount.root, mount.mount_point)
     ids = {mount.mount_id}
     for namespace in namespaces:

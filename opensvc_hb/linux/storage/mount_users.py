@@ -8,7 +8,6 @@ everything. Only what is mounted nowhere any more, and lives on in what is open,
 Never ended, but reported: process 1, this process and its ancestors, and our own daemon with its helpers.
 """
 
-import contextlib
 import ctypes
 import os
 import signal
@@ -19,9 +18,9 @@ from pathlib import Path
 from typing import NamedTuple
 
 from opensvc_hb.linux.kernel_files import command_line, names_in, open_files, text_of
-from opensvc_hb.linux.libc import libc, pidfd_open
+from opensvc_hb.linux.libc import libc
 from opensvc_hb.linux.process.table import read_pid, with_ancestors
-from opensvc_hb.linux.process.terminate import is_our_cmd, program_name, signal_pidfds, still_running
+from opensvc_hb.linux.process.terminate import is_our_cmd, program_name, signal_and_wait
 from opensvc_hb.linux.storage.mounts import parse_mountinfo
 
 PROC_LINKS = ("cwd", "root", "exe")
@@ -116,18 +115,9 @@ def signal_holders(
     holders: Iterable[Holder], signum: signal.Signals, grace_s: float, is_holder: HolderTest, proc_path: Path
 ) -> None:
     """Send a signal to holders that may be ended, and wait for their end."""
-    with contextlib.ExitStack() as exit_stack:
-        live_pidfds = []
-        for holder in holders:
-            if not holder.may_kill:
-                continue
-            with contextlib.suppress(ProcessLookupError):
-                pidfd = pidfd_open(holder.pid)
-                exit_stack.callback(os.close, pidfd)
-                if is_holder(proc_path / str(holder.pid)):  # check again: the pid may have been reused
-                    live_pidfds.append(pidfd)
-        signal_pidfds(live_pidfds, signum)
-        still_running(live_pidfds, grace_s)
+    processes = filter(None, (read_pid(holder.pid) for holder in holders if holder.may_kill))
+    # Check again: the pid may have been reused.
+    signal_and_wait([each for each in processes if is_holder(proc_path / str(each.pid))], signum, grace_s)
 
 
 def holders_text(holders: Sequence[Holder], with_parents: bool = False) -> str:

@@ -1,5 +1,6 @@
 """A write to a disk that one process prepares, and another one carries out without understanding it."""
 
+import contextlib
 import errno
 import os
 from dataclasses import dataclass
@@ -27,14 +28,11 @@ def write_and_verify(write: PreparedWrite) -> None:
     start = write.offset_bytes - lead_bytes
     size_bytes = -(-(lead_bytes + len(content)) // write.sector_bytes) * write.sector_bytes
     mark = slice(write.mark_start, write.mark_end)
-    disk = DiskFile()
-    disk.open(write.device, os.O_RDWR | os.O_DIRECT)
-    try:
+    with contextlib.closing(DiskFile()) as disk:
+        disk.open(write.device, os.O_RDWR | os.O_DIRECT)
         old = disk.read(start, size_bytes).ljust(size_bytes, b"\0")
         if old[lead_bytes:][mark] != content[mark]:
             raise OSError(errno.ESTALE, "its content is not the expected one")
         disk.write(start, old[:lead_bytes] + content + old[lead_bytes + len(content) :])
         if not disk.read(start, size_bytes)[lead_bytes:].startswith(content):
             raise OSError(errno.EIO, "what is read back differs")
-    finally:
-        disk.close()

@@ -16,7 +16,7 @@ from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.kernel_files import names_in
 from opensvc_hb.linux.process.bounded_io import CommandResult
 from opensvc_hb.linux.storage import device_mapper
-from opensvc_hb.linux.storage.disk_names import disk_name
+from opensvc_hb.linux.storage.disk_names import device_link
 from opensvc_hb.linux.storage.disks import (
     SYS,
     Disk,
@@ -42,8 +42,7 @@ def maps_of(holdings: Iterable[Holding], sys_path: Path = SYS) -> list[Disk]:
         if holding.kind is HoldingKind.VOLUME_GROUP:
             disks += active_volumes(holding.name, sys_path)
         elif holding.kind is HoldingKind.DEVICE:
-            name = disk_name(holding.name)
-            disk = disk_at(holding.name if name is None else name.link, sys_path)
+            disk = disk_at(device_link(holding.name), sys_path)
             disks += [] if disk is None else [disk]
     maps: set[Disk] = set()
     for disk in disks:

@@ -13,7 +13,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from opensvc_hb.linux.libc import last_error, libc
+from opensvc_hb.linux.libc import checked, libc
 
 _INIT_FLAGS = 0x1 | 0x400 | 0x800  # FAN_CLOEXEC, FAN_REPORT_DIR_FID, FAN_REPORT_NAME
 _MARK_ADD = 0x1 | 0x100  # FAN_MARK_ADD, FAN_MARK_FILESYSTEM
@@ -36,9 +36,7 @@ class WriteEvents:
     """A queue of events; raises OSError if the kernel offers none. A full queue drops events."""
 
     def __init__(self) -> None:
-        self.descriptor = int(libc().fanotify_init(_INIT_FLAGS, os.O_RDONLY))
-        if self.descriptor < 0:
-            raise last_error()
+        self.descriptor = checked(libc().fanotify_init(_INIT_FLAGS, os.O_RDONLY))
         self._mount_points: dict[int, str] = {}  # by the file system's id
         self._forbidden: set[str] = set()  # mount points that are not tried again: SELinux logs each try
 
@@ -83,8 +81,7 @@ class WriteEvents:
         with contextlib.suppress(OSError, KeyError), contextlib.ExitStack() as opened:
             mount = os.open(self._mount_points[high << 32 | low], os.O_RDONLY | os.O_DIRECTORY)
             opened.callback(os.close, mount)
-            directory = int(libc().open_by_handle_at(mount, handle, os.O_PATH | os.O_CLOEXEC))
-            if directory >= 0:
-                opened.callback(os.close, directory)
-                return str(Path(f"/proc/self/fd/{directory}").readlink() / os.fsdecode(name))
+            directory = checked(libc().open_by_handle_at(mount, handle, os.O_PATH | os.O_CLOEXEC))
+            opened.callback(os.close, directory)
+            return str(Path(f"/proc/self/fd/{directory}").readlink() / os.fsdecode(name))
         return ""

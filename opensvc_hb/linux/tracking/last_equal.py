@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from opensvc_hb.errors import HbError
-from opensvc_hb.linux.locks import lock_within, open_lock_in_new_folder
+from opensvc_hb.linux.locks import locked
 from opensvc_hb.linux.safe_paths import open_regular
 from opensvc_hb.linux.tracking.data_paths import is_below
 from opensvc_hb.node.atomic_file import replace_file
@@ -132,8 +132,8 @@ def decode_last_equal(content: bytes) -> LastEqual:
 def remember(root: Root, peer: str, equal: LastEqual) -> None:
     """Add what is equal now to the record; raises HbError and OSError."""
     path = _record_path(root, peer)
-    with os.fdopen(open_lock_in_new_folder(f"{root.locks}/hb.last-equal"), "rb") as lock:
-        if not lock_within(lock.fileno(), _LOCK_WAIT_S, _LOCK_POLL_S):
+    with locked(f"{root.locks}/hb.last-equal", _LOCK_WAIT_S, _LOCK_POLL_S) as is_locked:
+        if not is_locked:
             raise HbError(f"another process has been writing {path} for {_LOCK_WAIT_S:g} s")
         former = read_last_equal(root, peer)
         versions = dict(equal.versions)

@@ -16,7 +16,7 @@ from typing import NamedTuple
 from opensvc_hb.errors import ActionError, HbError
 from opensvc_hb.linux.containers.declared import SYSTEM_SOCKET, Containers
 from opensvc_hb.linux.containers.docker_engine import Container, Engine
-from opensvc_hb.linux.kernel_files import all_pids, bytes_of, command_line, text_of
+from opensvc_hb.linux.kernel_files import all_pids, bytes_of, command_line, real_uid, text_of
 from opensvc_hb.linux.managers.package_manager import busy_packager
 from opensvc_hb.linux.managers.systemd_unit import Run, Unit
 from opensvc_hb.linux.managers.unit_groups import template_of, unit_of_group, units_of
@@ -129,7 +129,8 @@ class MainProcesses:
             return bool(Unit(ended.unit, self._run).properties().get("Job"))
         # No manager knows of an order to a start script, but its command still runs.
         callers = [pid for pid in all_pids() if _is_stop_command(pid)]
-        commands = [command_line(pid) for pid in callers if _real_uid(pid) in (0, ended.uid)]
+        # Any user can give a process the arguments of a stop, also one that runs as root by setuid.
+        commands = [command_line(pid) for pid in callers if real_uid(pid) in (0, ended.uid)]
         stopped = _scripts_called_with("stop", commands) - _scripts_called_with("restart", commands)
         with contextlib.suppress(OSError):  # the end then counts as a failure
             stop_notes.note(self._runtime_dir, svcname, stopped)
@@ -142,13 +143,7 @@ def _describe(process: Process, units: Sequence[str], containers: Sequence[Conta
     for unit in map(unit_of_group, cgroups.splitlines()):
         if unit in units or template_of(unit) in units:
             return MainProcess(process, unit, container)
-    return MainProcess(process, "", container, _real_uid(process.pid) or 0)
-
-
-def _real_uid(pid: int) -> int | None:
-    """Any user can give a process the arguments of a stop, also one that runs as root by setuid."""
-    match = re.search(r"(?m)^Uid:\s+(\d+)", text_of(f"/proc/{pid}/status"))
-    return None if match is None else int(match[1])
+    return MainProcess(process, "", container, real_uid(process.pid) or 0)
 
 
 def _scripts_called_with(verb: str, commands: Sequence[Sequence[str]]) -> set[str]:

@@ -10,7 +10,7 @@ Changes nothing; `linux/managers/unit_drop_ins` writes the files. No mounted fil
 from collections.abc import Sequence
 
 from opensvc_hb.linux.managers.unit_quoting import condition_path, path_as_name
-from opensvc_hb.linux.storage.disk_names import disk_name
+from opensvc_hb.linux.storage.disk_names import device_link
 from opensvc_hb.linux.storage.disks import device_number, mapper_path
 from opensvc_hb.linux.storage.mounts import real_path
 from opensvc_hb.linux.storage.system_mounts import SystemMount
@@ -42,19 +42,14 @@ def blocking_conditions(
             condition = NEVER if point == own_point else f"ConditionPathIsMountPoint={condition_path(mnt)}"
             conditions[f"{path_as_name(point)}.mount"] = condition
             conditions[f"{path_as_name(point)}.automount"] = condition
-            conditions[f"systemd-fsck@{path_as_name(_path_of(mount.source))}.service"] = NEVER
+            conditions[f"systemd-fsck@{path_as_name(device_link(mount.source))}.service"] = NEVER
     return {unit: condition for unit, condition in conditions.items() if len(unit) <= _UNIT_NAME_MAX}
-
-
-def _path_of(source: str) -> str:
-    name = disk_name(source)
-    return source if name is None else name.link
 
 
 def _is_same_disk(source: str, dev: str, mount_points: frozenset[str]) -> bool | None:
     """Return None if that is unknown, as for a volume that is not active here."""
-    source_path = real_path(_path_of(source), mount_points, on_root_only=True)
-    own_path = real_path(_path_of(dev), mount_points, on_root_only=True)
+    source_path = real_path(device_link(source), mount_points, on_root_only=True)
+    own_path = real_path(device_link(dev), mount_points, on_root_only=True)
     if mapper_path(source_path) == mapper_path(own_path):
         return True
     if not source_path.startswith("/dev/") or not own_path.startswith("/dev/"):

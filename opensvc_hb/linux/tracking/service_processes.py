@@ -28,7 +28,14 @@ from opensvc_hb.linux.kernel_files import bytes_of, names_in, open_files
 from opensvc_hb.linux.managers.libvirt_files import machine_processes
 from opensvc_hb.linux.managers.unit_groups import owner_of, units_of, withdraw
 from opensvc_hb.linux.process.priority import make_process_urgent
-from opensvc_hb.linux.process.table import Process, Processes, list_user_processes, read_pid, signal_process
+from opensvc_hb.linux.process.table import (
+    Process,
+    Processes,
+    is_current,
+    list_user_processes,
+    read_pid,
+    signal_process,
+)
 from opensvc_hb.linux.tracking.process_tags import TagReader, node_helpers
 from opensvc_hb.node import ownership
 from opensvc_hb.node.ownership import UNIT_KINDS, Holding, HoldingKind, scope_part
@@ -62,8 +69,7 @@ ServiceProcs = Mapping[str, tuple[ServiceProcess, ...]]  # by svcname; services 
 
 def send_urgently(process: Process, signum: int) -> None:
     """Send a signal. A killed process needs a processor to exit, so it gets one at once on a busy node."""
-    current = read_pid(process.pid) if signum == signal.SIGKILL else None
-    if current is not None and current.started_ticks == process.started_ticks:
+    if signum == signal.SIGKILL and is_current(process):
         make_process_urgent(process.pid)
     signal_process(process, signum)
 

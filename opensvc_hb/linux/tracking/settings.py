@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from opensvc_hb.linux.homes import LOGIN_UIDS
-from opensvc_hb.linux.kernel_files import command_line, names_in, text_of
+from opensvc_hb.linux.kernel_files import command_line, names_in, real_uid, text_of
 from opensvc_hb.linux.managers.packages import Package, Packages, settings_named_like
 from opensvc_hb.linux.managers.systemd_unit import paths_of_unit
 from opensvc_hb.linux.managers.unit_graph import UnitGraph
@@ -36,18 +36,10 @@ def server_packages(packages: Packages, units: Sequence[str], pids: Sequence[int
     return packages.servers(filter(None, files))
 
 
-def _real_uids(pid: int) -> list[int]:
-    """Return the one real user ID of a process; none if it has ended."""
-    return list(map(int, re.findall(r"\nUid:\s+(\d+)", text_of(f"/proc/{pid}/status"))))
-
-
 def accounts_of(pids: Iterable[int]) -> list[pwd.struct_passwd]:
     """Return the users as whom processes run, except root and nobody."""
-    uids: set[int] = set()
-    for pid in pids:
-        uids.update(_real_uids(pid))
     accounts = []
-    for uid in sorted(uids - {0, NOBODY}):
+    for uid in sorted(set(filter(None, map(real_uid, pids))) - {NOBODY}):
         with contextlib.suppress(KeyError):
             accounts.append(pwd.getpwuid(uid))
     return accounts
@@ -67,7 +59,7 @@ def find_settings(
 
     The search also guesses by each unit's command and user, and by names such as /etc/dnsmasq.d.
     """
-    root_pids = [pid for pid in pids if _real_uids(pid) in ([0], [os.geteuid()])]
+    root_pids = [pid for pid in pids if real_uid(pid) in (0, os.geteuid())]
     users = [account.pw_name for account in accounts_of(pids)]  # no process can choose its user
     named = required_settings(graph, units)
     for unit_settings in map(graph.settings_of, units):

@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from opensvc_hb.linux.kernel_files import names_in
 from opensvc_hb.linux.storage.device_use import is_on
-from opensvc_hb.linux.storage.disk_names import disk_name
+from opensvc_hb.linux.storage.disk_names import device_link, disk_name
 from opensvc_hb.linux.storage.disks import SYS, disk_at
 from opensvc_hb.linux.storage.mounts import Mount, read_mounts
 from opensvc_hb.linux.tracking.started_flag import boot_identity
@@ -101,14 +101,13 @@ class StaleMounts(NamedTuple):
         return StateFile(f"{self.runtime}/ran-elsewhere/{svcname}", _Note)
 
     def _mounts_of(self, node: str, dev: str, mnt: str, table: Sequence[Mount]) -> list[StaleMount]:
-        name = disk_name(dev)
-        disk = disk_at(dev if name is None else name.link, self.sys_path)
+        disk = disk_at(device_link(dev), self.sys_path)
         mounts = []
         if disk is not None:
             mounts = [mount for mount in table if is_on(mount, disk.number)]
             if not mounts and disk.has_open_file_system(self.sys_path):
                 return [StaleMount(node, dev, "", is_writable=True)]
-        elif name is not None:  # udev does not know a label that another node has written
+        elif disk_name(dev) is not None:  # udev does not know a label that another node has written
             mounts = [mount for mount in table if mount.mount_point == mnt and disk_at(mount.source)]
         if any(mount.mount_point == "/" for mount in mounts):
             return []  # the node's root disk is not shared

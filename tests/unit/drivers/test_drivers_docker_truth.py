@@ -194,12 +194,11 @@ def test_nothing_counts_as_active_when_no_docker_process_runs(top):
         assert service.first.held() == ()
 
 
-def test_running_container_is_reported_as_still_active(top):
+def test_running_container_is_reported_as_still_active(top, monkeypatch):
     service = Service(top, count=2, private=True)
     kind = module("container._processes")
     shim = kind.EngineProcess(kind.Role.SHIM, Process(7, 7, 1, True, 1, "containerd-shim"))
-    for resource in service.containers:
-        resource.live_processes = lambda: (shim,)
+    monkeypatch.setattr(kind.EngineProcesses, "find", lambda _: (shim,))
     with engine(service, named(1), named(2, state="exited")) as asked:
         assert [resource.held() for resource in service.containers] == [("container svc1.container.1",), ()]
         asked.containers[0].state = "exited"
@@ -210,10 +209,10 @@ def test_running_container_is_reported_as_still_active(top):
     assert service.containers[1].held() == ("process 7 (containerd-shim) of a docker daemon that is gone",)
 
 
-def test_active_containers_are_unknown_while_docker_daemon_does_not_answer(top):
+def test_active_containers_are_unknown_while_docker_daemon_does_not_answer(top, monkeypatch):
     service = Service(top, private=True)
     service.first.query_limit_s = 0.1
-    service.first.live_processes = lambda: ("something",)
+    monkeypatch.setattr(module("container._processes").EngineProcesses, "find", lambda _: ("something",))
     silent = SilentEngine(service.socket)
     try:
         with pytest.raises(ActionError, match="does not answer"):

@@ -92,7 +92,10 @@ def test_keywords_of_opensvc_agent_2_1_are_translated_to_podman_options(web):
 
 
 def test_unstartable_container_is_recreated(web, tmp_path):
-    volumes = [{"Name": VOLUME, "Destination": "/var/lib/db"}, {"Name": "shared", "Destination": "/s"}]
+    volumes = [
+        {"Type": "volume", "Name": VOLUME, "Destination": "/var/lib/db"},
+        {"Type": "volume", "Name": "shared", "Destination": "/s"},
+    ]
     killed = inspected("running", Mounts=volumes)
     alive = []
 

@@ -122,8 +122,8 @@ def test_disk_without_reservations_is_refused_before_the_trial(disk):
 
 
 @pytest.mark.parametrize("status", [0x10000, 0xE0000, 0xF0000])  # PR_STS_PATH_FAILED and its like
-def test_failed_path_is_no_success(tmp_path, monkeypatch, status):
+def test_failed_path_is_no_success(monkeypatch, status):
     nvme = module("disk._nvme_commands")
     monkeypatch.setattr(nvme.fcntl, "ioctl", lambda *_arguments: status)
     with pytest.raises(ActionError, match=f"does not answer: status {status:#x}"):
-        nvme.NvmeCommands(None, key=1).is_registered(str(tmp_path))
+        nvme.NvmeCommands(None, key=1).is_registered("/dev/null")
