@@ -40,6 +40,10 @@ class DaemonError(Exception):
     """The daemon cannot be asked, or refuses; the text is for people."""
 
 
+class DaemonDown(DaemonError):
+    """The daemon does not run."""
+
+
 class DaemonSlow(DaemonError):
     """The daemon did not answer in time, and may still carry out the request."""
 
@@ -71,7 +75,7 @@ class Daemon(object):
                 connection.settimeout(max(0.01, min(wait_s, deadline - _monotonic_s())))
                 chunk = connection.recv(65536)
                 if not chunk:
-                    raise DaemonError(NOT_RUNNING)
+                    raise DaemonDown(NOT_RUNNING)
                 reply += chunk
             return json.loads(reply.decode("utf-8"))
         except socket.timeout:
@@ -79,7 +83,7 @@ class Daemon(object):
         except socket.error as error:
             if error.errno == errno.EAGAIN:  # the daemon's listen queue is full
                 raise DaemonSlow("the heartbeat daemon is busy")
-            raise DaemonError(NOT_RUNNING)
+            raise DaemonDown(NOT_RUNNING)
         except ValueError:
             raise DaemonError(UNDETERMINED)
         finally:
@@ -120,7 +124,7 @@ DAEMON = Daemon()
 
 def refusal(action, error):
     """Return the line that tells a person why an action has failed."""
-    return "%s: %s%s" % (action, error, ": systemctl start opensvc-hb" if str(error) == NOT_RUNNING else "")
+    return "%s: %s%s" % (action, error, ": systemctl start opensvc-hb" if isinstance(error, DaemonDown) else "")
 
 
 def is_shown_in_svcmon():
@@ -158,13 +162,21 @@ def seen(name, ask=DAEMON.instance):
     try:
         instance = ask(name) or {}
     except DaemonError as error:
-        is_read_by_scripts = str(error) == NOT_RUNNING and any(map(os.path.exists, OPENHA_FOLDERS))
+        is_read_by_scripts = isinstance(error, DaemonDown) and any(map(os.path.exists, OPENHA_FOLDERS))
         return "warn", [("warn", OPENHA_NOT_RUNNING if is_read_by_scripts else str(error))]
     status = instance.get("status") or STATUS_BY_STATE.get(instance.get("state"))
     if status is None:
         return "warn", [("warn", UNDETERMINED)]
     warnings = [("warn", str(warning)) for warning in instance["warnings"]]
     return str(status), warnings + [("info", str(note)) for note in instance["notes"]]
+
+
+def active_peers(name):
+    """Return the other nodes that run a service; none if the daemon does not tell."""
+    try:
+        return (DAEMON.instance(name) or {}).get("active_peers", [])
+    except DaemonError:
+        return []
 
 
 def forget_old_status(cache_path, rid, current):

@@ -9,8 +9,8 @@ import subprocess
 
 import opensvc_hb_actions as actions
 import opensvc_hb_detached as detached
-from opensvc_hb_daemon import ANSWER_S, DAEMON, IDLE, NO_SUCH_SERVICE, NOT_RUNNING, ORDER_S, STARTED
-from opensvc_hb_daemon import DaemonError, DaemonSlow, has_started_flag, is_halting, refusal
+from opensvc_hb_daemon import ANSWER_S, DAEMON, IDLE, NO_SUCH_SERVICE, ORDER_S, STARTED
+from opensvc_hb_daemon import DaemonDown, DaemonError, DaemonSlow, has_started_flag, is_halting, refusal
 from opensvc_hb_permission import COMMAND, PROBED_WITHIN_S, must_be_off
 
 DRAIN = "om node drain"  # the standby reason that marks a drain; `om node thaw` ends only such a standby
@@ -163,10 +163,8 @@ def order_node(request):
     """Order a drain's forced `standby`, or end it by `online`; without a daemon do nothing."""
     try:
         status = DAEMON.ask({"request": "status"}, PROBED_WITHIN_S).get("status") or {}
-    except DaemonError as error:
-        if str(error) == NOT_RUNNING:
-            return
-        raise
+    except DaemonDown:
+        return
     reason = status.get("standby", {}).get(status.get("node"), {}).get("why")  # None if the node is online
     if request == "standby" or reason == DRAIN:
         reason = DRAIN if reason is None else ""  # keep an operator's own standby, so a thaw does not end it

@@ -251,8 +251,10 @@ def warnings_of(service):
     """Return why the service's heartbeat warns, and the other node on which the service runs."""
     for hb in service.resources_by_id.values():
         if isinstance(hb, Hb) and not hb.disabled:
-            messages = daemon.seen(hb.cluster_name())[1]
-            return [text for level, text in messages if level == "warn" or text.startswith("runs on ")]
+            name = hb.cluster_name()
+            warnings = [text for level, text in daemon.seen(name)[1] if level == "warn"]
+            peers = daemon.active_peers(name)
+            return warnings + ["runs on " + " and ".join(peers)] if peers else warnings
     return []
 
 

@@ -395,6 +395,7 @@ def instance_document(state: NodeState, instance: Instance, heartbeat: Heartbeat
         "notes": heartbeat.notes,
         "links_down": heartbeat.links_down,
         "is_edited": heartbeat.is_edited,
+        "active_peers": heartbeat.active_peers,
         "failed": [resource.rid for resource in instance.health.failed_resources],
         "copies": compare_peer_files(state, instance),
         "newer_copies": newer_copies(state, instance),

@@ -35,6 +35,7 @@ class HeartbeatStatus(NamedTuple):
     notes: list[str]
     links_down: Sequence[str]
     is_edited: bool
+    active_peers: list[str]  # the other nodes that run the service
 
     def put_into(self, service: ServiceStatus) -> ServiceStatus:
         messages = tuple(dict.fromkeys((*self.warnings, *self.notes)))
@@ -58,15 +59,15 @@ def heartbeat_status(
     warnings += _protection_warnings(verdict)
     if is_edited:
         warnings.append(f"a change of its file is pending: hbmgr restart {name} --all")
-    active = " and ".join(node for node in nodes_in(state, name) if node != state.config.node)
+    active_peers = [node for node in nodes_in(state, name) if node != state.config.node]
     notes = [
         *_freeze_notes(state, instance),
         *_standby_notes(state, name),
-        *([f"runs on {active}"] if active else []),
+        *([f"runs on {' and '.join(active_peers)}"] if active_peers else []),
         *_instance_notes(state),
         *map(check_result_text, instance.health.checks),
     ]
-    return HeartbeatStatus(status, warnings, notes, links_down, is_edited)
+    return HeartbeatStatus(status, warnings, notes, links_down, is_edited, active_peers)
 
 
 def _status_of(instance: Instance) -> tuple[Status, list[str]]:

@@ -33,6 +33,7 @@ class Daemon:
         self.standby = {}
         self.notes = []  # about untried settings
         self.remarks = []  # the notes below [hb#N]
+        self.active_peers = []
         self.status = {}  # further keys of the status
         self.target, self.warnings, self.changes = None, [], 0
         self._listener = socket.socket(socket.AF_UNIX)
@@ -66,6 +67,7 @@ class Daemon:
             "state": self.state,
             "wish": self.target,
             "notes": self.remarks,
+            "active_peers": self.active_peers,
             "warnings": [named] * (status == "warn") + self.warnings,
         }
         if request.get("request") == "changed":

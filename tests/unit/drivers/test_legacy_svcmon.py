@@ -64,7 +64,7 @@ def test_agent_1_8_ends_each_row_with_the_heartbeat_and_names_a_dead_peer_apart(
     assert agent.svcmon() == (shown("up"), "")
     daemon.warnings = ["n2 is silent"]
     assert agent.svcmon() == (shown("up"), "hb of web: n2 is silent\n")
-    daemon.warnings, daemon.remarks = [], ["runs on n2", "check#1 has passed"]
+    daemon.warnings, daemon.active_peers, daemon.remarks = [], ["n2"], ["n2 has it", "runs on batteries"]
     assert agent.svcmon() == (shown("up"), "hb of web: runs on n2\n")
     assert agent.svcmon("--updatedb") == (shown("up"), "")
     assert agent.svcmon("--verbose") == agent.svcmon("--verbose", **OFF)

@@ -74,8 +74,9 @@ def test_link_is_down_if_one_direction_fails_while_the_peer_lives(ages_s, is_dow
 )
 def test_standby_names_the_active_node(own, theirs, is_named):
     state, instance = pair(own, theirs)
-    notes = heartbeat_status(state, instance.service).notes
-    assert [note for note in notes if note.startswith("runs on")] == ["runs on deb2"] * is_named
+    document = instance_document(state, instance, heartbeat_status(state, instance.service))
+    assert [note for note in document["notes"] if note.startswith("runs on")] == ["runs on deb2"] * is_named
+    assert document["active_peers"] == ["deb2"] * is_named
 
 
 def test_running_node_shows_silent_peer_then_links_then_why_nobody_takes_over():
