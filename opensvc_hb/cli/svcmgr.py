@@ -292,9 +292,9 @@ class _SvcmgrCommand:
         return Handover(self.loader, self._action_options(), self.line.options.get("to"), self.progress)
 
     def _evaluate_status(self, svcname: str) -> ServiceStatus:
-        from opensvc_hb.agent.status.evaluate import evaluate
+        from opensvc_hb.agent.status.evaluate import status_to_show
 
-        return evaluate(self.loader, self.loader.service(svcname))
+        return status_to_show(self.loader, svcname)
 
     def _print_status(self, svcname: str) -> int:
         status = self._evaluate_status(svcname)

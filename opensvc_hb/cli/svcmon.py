@@ -211,7 +211,7 @@ def _fit_to_terminal(table_text: str) -> str:
 
 def _status_task(loader: Loader, name: str) -> Callable[[], Any]:
     """Return a task for a child process that evaluates a service and returns its status or an error."""
-    from opensvc_hb.agent.status.evaluate import evaluate
+    from opensvc_hb.agent.status.evaluate import status_to_show
     from opensvc_hb.agent.support.probe_threads import run_in_threads
     from opensvc_hb.core.reporting.agent_json import status_document
     from opensvc_hb.parsing.times import status_times
@@ -219,12 +219,11 @@ def _status_task(loader: Loader, name: str) -> Callable[[], Any]:
     def evaluate_status() -> Any:
         evaluated_at = time.time()  # taken first, so that a file changed meanwhile invalidates this status
         try:
-            service = loader.service(name)
+            status = status_to_show(loader, name, run_in_threads)
         except (ConfigurationError, ConfigurationErrors) as error:
             return {"file_error": str(error)}
         except HbError as error:
             return {"error": str(error)}
-        status = evaluate(loader, service, run_probes=run_in_threads)
         return {"status": {**status_document(status), **status_times(evaluated_at)}}
 
     return evaluate_status

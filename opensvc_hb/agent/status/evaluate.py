@@ -5,6 +5,7 @@ unknown. The rules that say which one is not asked at all stand here. It changes
 resource. Called by `print status`, `svcmon` and the daemon's adapter.
 """
 
+import contextlib
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 
@@ -13,12 +14,13 @@ from opensvc_hb.agent.resource import Cause, Occasion, Severity, Status
 from opensvc_hb.agent.service import early_processes
 from opensvc_hb.agent.service.early_processes import has_storage, is_probe_due
 from opensvc_hb.agent.service.loader import Loader
-from opensvc_hb.agent.service.model import Service, ServiceResource
+from opensvc_hb.agent.service.model import Service, ServiceResource, with_removed
 from opensvc_hb.agent.support.frozen import is_frozen
 from opensvc_hb.agent.support.log import ServiceLog
 from opensvc_hb.agent.support.parallel import TaskResult, run_forked, run_task
 from opensvc_hb.core.model.status import HB_TYPE, ResourceStatus, ServiceStatus, avail_of
-from opensvc_hb.linux.readings import confirmed
+from opensvc_hb.errors import HbError
+from opensvc_hb.linux.readings import confirmed, one_round
 from opensvc_hb.linux.tracking.started_flag import is_started
 from opensvc_hb.node.json_records import from_json, to_json
 
@@ -34,6 +36,32 @@ _BASE_GROUPS = ("container", "ip", "disk", "fs", "share")  # the apps and the co
 ProbeRunner = Callable[[Sequence[Callable[[], object]], float], list[TaskResult]]
 # A function that probes some resources, and returns their statuses by rid.
 _Probe = Callable[[Sequence[ServiceResource]], Mapping[str, ResourceStatus]]
+
+
+def status_to_show(loader: Loader, svcname: str, run_probes: ProbeRunner = run_forked) -> ServiceStatus:
+    """Evaluate a service for a command, as the daemon's round does; raises HbError for an invalid file."""
+    service = loader.service(svcname)
+    started_service = loader.started_version(svcname)
+    if started_service is not None:  # an edit that is not applied yet is no failure
+        service = with_removed(service, started_service)
+    with one_round():
+        _share_units(loader, service)
+        return evaluate(loader, service, run_probes=run_probes)
+
+
+def _share_units(loader: Loader, service: Service) -> None:
+    """Ask systemd for all units in one call. For a single unit, the list of units would cost more."""
+    applications = [member.resource.belongings for member in service.of_group("app") if not member.disable]
+    with_units = [application for application in applications if application and application.units]
+    if len(with_units) < 2:
+        return
+    from opensvc_hb.linux.managers.kept_units import KeptUnits  # imported late for speed
+
+    graph = KeptUnits(loader.run)
+    for application in with_units:
+        application.graph = graph
+    with contextlib.suppress(HbError):  # each resource then asks for its unit, and reports the error
+        graph.fetch(unit for application in with_units for unit in application.units)
 
 
 def evaluate(
@@ -63,7 +91,8 @@ def evaluate(
         by_rid[member.rid] = _probe_in_process(member, log)
 
     return ServiceStatus(
-        resources=tuple(by_rid[member.rid] for member in service.members),
+        # After an edit, a resource and its former version have one ID.
+        resources=tuple(by_rid[rid] for rid in dict.fromkeys(member.rid for member in service.members)),
         svcname=service.name,
         node=service.node,
         service_type=service.service_type,
