@@ -382,14 +382,10 @@ def running_error(owner):
 
 def rivals(instance):
     """Return the other nodes that run a service, or that may start it at any time."""
-    nodes = [node for node in may_run_on(instance) if node != os.uname()[1].lower()]
+    nodes = [node for node in instance.get("may_run_on", ()) if node != os.uname()[1].lower()]
     if instance.get("state") in ("START_FAILED", "STOP_FAILED"):  # a person repairs it where it has failed
         return [node for node in nodes if instance["nodes"].get(node) not in IDLE + ("START_FAILED",)]
     return nodes
-
-
-def may_run_on(instance):
-    return instance.get("may_run_on", instance.get("nodes", []))  # during an upgrade the daemon may be older
 
 
 def must_be_down_elsewhere(name):
@@ -404,7 +400,7 @@ def must_be_down_elsewhere(name):
 
 def must_be_off(name):
     """Raise DaemonError unless the daemon knows that every node keeps a service stopped."""
-    nodes = may_run_on(probed_instance(name))
+    nodes = probed_instance(name).get("may_run_on")
     if nodes:
         problem = "%s may run or start on %s" % (name, " and ".join(nodes))
         raise DaemonError("%s: first run hbmgr off %s, which must succeed" % (problem, name))

@@ -51,7 +51,7 @@ MODE_STALE = "old"
 
 
 def disk_checks(
-    loader: Loader, svcname: str, mode: str, orders: Callable[[], ReplicaOrders] = ReplicaOrders
+    loader: Loader, svcname: str, mode: str, orders: Callable[[], ReplicaOrders]
 ) -> list[DiskCheck]:
     """Return the checks of a service's disks for the mode `mode`: replicas or SCSI reservations."""
     if mode in (MODE_REPLICA, MODE_STALE):
@@ -77,12 +77,6 @@ def _orders_in(request: Mapping[str, Any], svcname: str) -> ReplicaOrders:
         may_yield=svcname in request.get("yielding", ()),
         peer_word=request.get("stamps", {}).get(svcname, ""),
     )
-
-
-def _urgency(result: tuple[bool, str]) -> tuple[bool, bool]:
-    """Rank the result of a check: a changed owner counts more than a problem."""
-    has_owner_changed, problem = result
-    return has_owner_changed, bool(problem)
 
 
 class ServiceWatcher:
@@ -126,7 +120,8 @@ class ServiceWatcher:
                 check_results = [(False, plain_text(error))]
             self._check_started_at = None
             if not self._is_stopped:
-                worst = max(check_results, key=_urgency, default=(False, ""))
+                # A changed owner counts more than a problem.
+                worst = max(check_results, key=lambda it: (it[0], bool(it[1])), default=(False, ""))
                 self._notify(*worst)
             time.sleep(CHECK_PAUSE_S)
             self._wakeup.wait(self.every_s)

@@ -11,6 +11,7 @@ import sys
 import threading
 import zlib
 from collections.abc import Callable, Collection, Iterator
+from itertools import chain
 from pathlib import Path
 from types import ModuleType
 from typing import NamedTuple, Self, TypeVar
@@ -19,6 +20,7 @@ import opensvc_hb
 from opensvc_hb.agent.resource import Keyword, Resource
 from opensvc_hb.errors import plain_text
 from opensvc_hb.linux.process.kept_code import KEPT_CODE
+from opensvc_hb.node.paths import join_cached
 
 T = TypeVar("T")
 DRIVERS_PACKAGE = "opensvc_hb.drivers"
@@ -114,7 +116,6 @@ class DriverFinder:
                 _register_package(name, site_folder)
             self._roots.append((name, site_folder))
         self._roots.append((DRIVERS_PACKAGE, BUILTIN_FOLDER))
-        self._groups: dict[str, tuple[Path, ...]] = {}
         self._listing_cache: dict[Path, tuple[int, list[str]]] = {}
         self._driver_cache: dict[tuple[str, str, str], DriverChoice | None] = {}
 
@@ -176,7 +177,7 @@ class DriverFinder:
         self, group_name: str, stems: list[str], type_name: str
     ) -> Iterator[tuple[str, DriverChoice]]:
         """Import a group's drivers one by one, first the one named after the type; yield stem and driver."""
-        our_stems = self._names_in(self._groups[group_name][-1])  # before a site's, whose import may hang
+        our_stems = self._names_in(self._roots[-1][1], group_name)  # first: a site's import may hang
         for stem in sorted(stems, key=lambda name: (name != type_name, name not in our_stems, name)):
             for package, _ in self._roots:
                 driver = self._load(package, group_name, stem)
@@ -202,15 +203,11 @@ class DriverFinder:
         return drivers
 
     def _stems(self, group_name: str) -> list[str]:
-        if group_name not in self._groups:
-            self._groups[group_name] = tuple(folder / "resource" / group_name for _, folder in self._roots)
-        stems: set[str] = set()
-        for folder in self._groups[group_name]:
-            stems.update(self._names_in(folder))
-        return sorted(stems)
+        return sorted(set(chain.from_iterable(self._names_in(top, group_name) for _, top in self._roots)))
 
-    def _names_in(self, folder: Path) -> list[str]:
-        """Return the names of the drivers in a folder, cached until the folder changes."""
+    def _names_in(self, top: Path, group_name: str) -> list[str]:
+        """Return the names of a group's drivers, cached until their folder changes."""
+        folder = join_cached(top, "resource", group_name)
         kept_stems = KEPT_CODE.stems_in(folder)
         if kept_stems is not None:  # an upgrade may have added or removed files since
             return [stem for stem in kept_stems if not stem.startswith("_")]

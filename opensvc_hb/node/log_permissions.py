@@ -73,16 +73,11 @@ def open_program_output(path: Path, flags: int, say: Callable[[str], None], whos
 def restrict_files(paths: Iterable[Path]) -> None:
     """Remove other users' permissions from those of the files that this user owns."""
     for path in paths:
-        try:
+        with contextlib.suppress(OSError):  # the file is gone, or the disk is read-only
             file_stat = path.lstat()
-            if (
-                stat.S_ISREG(file_stat.st_mode)
-                and file_stat.st_mode & _OTHERS_MODE_BITS
-                and file_stat.st_uid == os.geteuid()
-            ):
+            is_own_file = stat.S_ISREG(file_stat.st_mode) and file_stat.st_uid == os.geteuid()
+            if is_own_file and file_stat.st_mode & _OTHERS_MODE_BITS:
                 path.chmod(stat.S_IMODE(file_stat.st_mode) & LOG_MODE)
-        except OSError:
-            continue  # the file is gone, or the disk is read-only
 
 
 def restrict_old_outputs(root: Root) -> None:
@@ -118,22 +113,10 @@ def _paths_in(folder: Path, pattern: str) -> list[str]:
     return [f"{folder}/{name}" for name in fnmatch.filter(names, pattern)]
 
 
-def _is_private_folder(path: Path) -> bool:
-    """Tell whether `path` is a real directory, ours or root's, that only its owner can write to."""
-    try:
-        file_stat = os.lstat(path)
-    except OSError:
-        return False
-    is_own_dir = stat.S_ISDIR(file_stat.st_mode) and file_stat.st_uid in (0, os.geteuid())
-    return is_own_dir and not file_stat.st_mode & (stat.S_IWOTH | stat.S_IWGRP)
-
-
 def own_folder(path: Path) -> str:
     """Create a directory, moving an unsafe one aside; return a message about the move, or ""."""
     # Raises OSError if the directory cannot be created.
     move_message = ""
-    if _is_private_folder(path):
-        return move_message
     for _ in range(_ATTEMPTS):
         try:
             path.mkdir(mode=0o755)

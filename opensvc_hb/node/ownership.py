@@ -149,9 +149,7 @@ def timer_slack_of(unit: str) -> int:
     return _UNIT_SLACKS_NS[zlib.crc32(unit.encode(errors="surrogateescape")) % len(_UNIT_SLACKS_NS)]
 
 
-OWN_ENGINE_NOTE = (
-    b"own engine"  # the content of a container's note, if an installed agent runs the service's engine
-)
+OWN_ENGINE_NOTE = b"own engine"  # a container's note, if an installed agent runs the service's engine
 
 
 def container_notes(runtime: str, svcname: str) -> Path:

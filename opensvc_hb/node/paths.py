@@ -66,12 +66,9 @@ class Root:
 
     def namespace_folders(self) -> list[Path]:
         """Return the directories that have, or lead to, the files of services in namespaces."""
-        globs = ("namespaces", "namespaces/*", "namespaces/*/svc")
-        folders = []
-        for pattern in globs:
-            for folder in sorted(self.etc.glob(pattern)):
-                if folder.is_dir():
-                    folders.append(folder)
+        folders: list[Path] = []
+        for pattern in ("namespaces", "namespaces/*", "namespaces/*/svc"):
+            folders += filter(Path.is_dir, sorted(self.etc.glob(pattern)))
         return folders
 
     @property

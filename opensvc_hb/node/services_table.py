@@ -1,4 +1,4 @@
-"""The `services_file` file: services driven by scripts alone, in OpenHA's grammar.
+"""The `services` file: services driven by scripts alone, in OpenHA's grammar.
 
 Answers: which services does `etc/opensvc/hb/services` name, which scripts run them, on which
 two nodes? Reads text only; whether a script exists is the machine's matter. Every mistake of
@@ -16,9 +16,7 @@ The limits are OpenHA's, which checks them only when a service is added by comma
 """
 
 import functools
-import os
 import re
-import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
@@ -35,7 +33,6 @@ CLUSTER_SUFFIX = ".cluster"
 STONITH_SUFFIX = ".stonith"
 SVCMGR = "svcmgr"
 _SYMLINK_DEPTH_MAX = 40
-_SETTLED_NS = 2_000_000_000  # the coarsest resolution of a file system's timestamps
 NO_OP_CHECKS = ("/bin/true", "/usr/bin/true")  # check scripts that always succeed
 
 _NODE_NAME = re.compile(r"[a-z0-9]([a-z0-9._-]*[a-z0-9])?")
@@ -60,7 +57,7 @@ class ServiceLine:
 
 
 def services_path(root: Root) -> Path:
-    """Return the path of the `services_file` file, which need not exist."""
+    """Return the path of the `services` file, which need not exist."""
     return join_cached(root.hb, "services")
 
 
@@ -91,15 +88,19 @@ def read_services(path: Path) -> tuple[ServiceLine, ...]:
 
 def read_checked(path: Path) -> ServicesFile:
     """Return the services of the valid lines, and the errors of the others."""
-    errors: list[ConfigurationError] = []
-    by_name: dict[str, ServiceLine] = {}
-    invalid_names: set[str] = set()
     try:
-        file_text = read(path)
+        return _parse(path, read(path))
     except FileNotFoundError:
         return NO_SERVICES
     except ConfigurationError as error:
         return ServicesFile((), (error,), None)
+
+
+@functools.lru_cache(maxsize=1)  # each action reads the file
+def _parse(path: Path, file_text: str) -> ServicesFile:
+    errors: list[ConfigurationError] = []
+    by_name: dict[str, ServiceLine] = {}
+    invalid_names: set[str] = set()
     for line_number, columns in split_columns(file_text):
         line = _parse_line(str(path), line_number, columns, errors)
         if line is None:
@@ -113,68 +114,26 @@ def read_checked(path: Path) -> ServicesFile:
     return ServicesFile(tuple(by_name.values()), tuple(errors), frozenset(invalid_names))
 
 
-class _LineIndex(NamedTuple):
-    """The valid lines, indexed; of duplicates the first counts."""
-
-    by_name: dict[str, ServiceLine]  # the lines by service name
-    by_link: dict[str, ServiceLine]  # the lines whose script is named SVC.cluster, by SVC
-    has_checks: bool  # whether any line has a real check script
-
-
 def find_service(path: Path, name: str) -> ServiceLine | None:
     """Return the first valid line for the service `name`, ignoring errors in other lines."""
-    return _line_index(path).by_name.get(name)
+    return next((line for line in read_checked(path).lines if line.name == name), None)
 
 
 def find_agent_service(path: Path, svcname: str, get_hb_name: Callable[[], str]) -> ServiceLine | None:
     """Return the line for a service of the agent; None if there is none, or no line has a check script."""
     # `get_hb_name` returns the service's cluster name; it is called only if no other line matches.
-    line_index = _line_index(path)
-    if not line_index.has_checks:
+    lines = read_checked(path).lines
+    if all(line.check_script in NO_OP_CHECKS for line in lines):
         return None
-    symlink_line = line_index.by_link.get(svcname)
+    symlink_line = next((line for line in lines if line.script.endswith(f"/{svcname}{CLUSTER_SUFFIX}")), None)
     if symlink_line is not None and linked_service(symlink_line.script) is not None:
         return symlink_line
 
     def plain_script_line(name: str) -> ServiceLine | None:
-        line = line_index.by_name.get(name)
+        line = find_service(path, name)
         return line if line is not None and linked_service(line.script) is None else None
 
     return plain_script_line(svcname) or plain_script_line(get_hb_name())
-
-
-def _line_index(path: Path) -> _LineIndex:
-    """Return the valid lines, cached while the file is unchanged, because every start reads them."""
-    try:
-        file_stat = os.stat(path)  # noqa: PTH116  # faster than pathlib, and this runs at every start
-    except OSError:
-        return _LineIndex({}, {}, has_checks=False)
-    file_signature = (
-        file_stat.st_dev,
-        file_stat.st_ino,
-        file_stat.st_size,
-        file_stat.st_mtime_ns,
-        file_stat.st_ctime_ns,
-    )
-    # A file that changed a moment ago may change again and keep the same timestamps.
-    is_cacheable = time.time_ns() - file_stat.st_ctime_ns >= _SETTLED_NS
-    return _cached_index(path, file_signature) if is_cacheable else _read_index(path)
-
-
-@functools.lru_cache(maxsize=1)
-def _cached_index(path: Path, _stamp: tuple[int, ...]) -> _LineIndex:
-    return _read_index(path)
-
-
-def _read_index(path: Path) -> _LineIndex:
-    lines = read_checked(path).lines
-    line_by_link: dict[str, ServiceLine] = {}
-    for line in lines:
-        stem, suffix, after_suffix = Path(line.script).name.rpartition(CLUSTER_SUFFIX)
-        if suffix and not after_suffix:
-            line_by_link.setdefault(stem, line)
-    has_checks = any(line.check_script not in NO_OP_CHECKS for line in lines)
-    return _LineIndex({line.name: line for line in lines}, line_by_link, has_checks)
 
 
 def name_problem(name: str) -> str:
@@ -191,7 +150,7 @@ def name_problem(name: str) -> str:
 
 
 def may_list(path: Path, svcname: str) -> bool:
-    """Tell whether the `services_file` file gives a service to the heartbeat; True if a line is invalid."""
+    """Tell whether the `services` file gives a service to the heartbeat; True if a line is invalid."""
     table_lines, errors, _ = read_checked(path)
     return bool(errors) or any(svcname in (line.name, linked_service(line.script)) for line in table_lines)
 

@@ -17,7 +17,7 @@ from dataclasses import replace
 from functools import partial
 
 from opensvc_hb.agent.adapters.declaration import Declaration, Declarations
-from opensvc_hb.agent.adapters.declare import declare, declare_as, is_duplicate
+from opensvc_hb.agent.adapters.declare import declare, declare_as, find_conflict
 from opensvc_hb.agent.config.sections import READY_LIMIT_S
 from opensvc_hb.agent.drivers import DRIVER_ERRORS
 from opensvc_hb.agent.monitoring.lapsed_reservations import keep_reservations
@@ -32,7 +32,7 @@ from opensvc_hb.agent.service.holdings import (
     protect,
 )
 from opensvc_hb.agent.service.loader import Loader
-from opensvc_hb.agent.service.model import Service, patient_rids
+from opensvc_hb.agent.service.model import Service, ServiceResource, patient_rids
 from opensvc_hb.agent.status.evaluate import STATUS_LIMIT_S
 from opensvc_hb.agent.status.leftovers import probe_leftovers
 from opensvc_hb.agent.support.probe_threads import run_in_threads
@@ -92,9 +92,6 @@ class Agent(abc.ABC):
     def restart(
         self, svcname: str, rid: str, attempt: str, may_begin: Callable[[], bool] = lambda: True
     ) -> int: ...
-
-    @abc.abstractmethod
-    def announce(self, svcname: str) -> int: ...
 
     @abc.abstractmethod
     def status(self, svcname: str) -> ServiceStatus:
@@ -194,14 +191,18 @@ class Agent(abc.ABC):
 
     def prepare(self, svcname: str) -> int:
         """Run `pre_monitor_action`."""
-        loader = self.loader()
+        return self._with_service(svcname, partial(pre_monitor, self.loader()))
 
+    def announce(self, svcname: str) -> int:
         def run_action(service: Service) -> int:
-            return pre_monitor(
-                service.defaults["pre_monitor_action"], loader.log(svcname), svcname, loader.run
-            )
+            for member in self._announced(service):
+                member.resource.announce()
+            return 0
 
         return self._with_service(svcname, run_action)
+
+    def _announced(self, service: Service) -> list[ServiceResource]:
+        return service.enabled
 
     def verify(self, svcname: str, after_stop: bool = False) -> ProbeResult:
         """Probe whether the service runs here, or any part of it is still active."""
@@ -226,7 +227,8 @@ class Agent(abc.ABC):
         elif result.avail is Avail.UNKNOWN and not self.proves_all_resources:
             result = replace(result, because=without_answer(probes) or result.because)
         with contextlib.suppress(HbError):  # a service without a readable file is no copy
-            if not is_started and not after_stop and is_duplicate(loader, service):
+            conflict = None if is_started or after_stop else find_conflict(loader, service)
+            if conflict is not None and conflict.is_copy:
                 return ProbeResult(
                     Avail.DOWN, "it is a copy of another service, and what is up here belongs to that one"
                 )

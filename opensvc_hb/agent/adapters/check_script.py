@@ -5,14 +5,13 @@ never prepared in advance: the script may power the other node off. Runs in: the
 workers it forks.
 """
 
-from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
 from opensvc_hb.agent.adapters.declaration import read_declaration
 from opensvc_hb.agent.adapters.proven_loader import ProvenLoader
 from opensvc_hb.agent.support.log import ServiceLog, keep_output
-from opensvc_hb.agent.support.run_script import ScriptExit
+from opensvc_hb.agent.support.run_script import ScriptExit, run_program
 from opensvc_hb.errors import HbError
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.services_table import (
@@ -25,8 +24,6 @@ from opensvc_hb.node.services_table import (
 
 # Extra time for a start with a check script: a fencing device may take a minute to power a node off.
 FENCE_S = 120.0
-
-RunScript = Callable[[str, str, Path, Callable[[str], None]], ScriptExit]  # the signature of `run_script`
 
 
 def find_check_script(root: Root, node: str, svcname: str, may_fence: bool) -> str:
@@ -41,9 +38,9 @@ def check_script_of(line: ServiceLine, may_fence: bool) -> str:
     return line.check_script
 
 
-def run_check(script: str, svcname: str, root: Root, log: ServiceLog, runner: RunScript) -> int:
+def run_check(script: str, svcname: str, root: Root, log: ServiceLog) -> int:
     """Run the check script; return 0 if the service may start, otherwise the script's exit status."""
-    script_result = call_script(script, "start", svcname, root, log, runner)
+    script_result = call_script(script, "start", svcname, root, log)
     if script_result.status == 0:
         log.info("check script OK")
     else:  # log the errors as one line, because an alarm shows only one
@@ -51,11 +48,11 @@ def run_check(script: str, svcname: str, root: Root, log: ServiceLog, runner: Ru
     return script_result.status
 
 
-def call_script(script: str, verb: str, name: str, root: Root, log: ServiceLog, run: RunScript) -> ScriptExit:
+def call_script(script: str, verb: str, name: str, root: Root, log: ServiceLog) -> ScriptExit:
     """Run a script of the service `name`, and keep its output."""
     output_path = root.outputs / f"svc_{name}_{Path(script).name}.log"
     log.info(f"spawn: {script} {verb}")
-    return run(script, verb, output_path, partial(keep_output, root.log, name, Path(script).name))
+    return run_program([script, verb], output_path, partial(keep_output, root.log, name, Path(script).name))
 
 
 def _heartbeat_name(root: Root, node: str, svcname: str) -> str:

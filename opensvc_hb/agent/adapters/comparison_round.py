@@ -13,11 +13,12 @@ from itertools import chain
 from typing import Protocol, TypeVar, runtime_checkable
 
 from opensvc_hb.agent.adapters.comparison.differences import NodeComparison
+from opensvc_hb.agent.adapters.preflight import CAUSE_CHARS_MAX, round_findings
 from opensvc_hb.agent.config.data_copies import trigger_notes
 from opensvc_hb.agent.config.script_lines import find_script_service
 from opensvc_hb.agent.drivers import DRIVER_ERRORS, format_fault
 from opensvc_hb.agent.resource import Resource, Severity
-from opensvc_hb.agent.service.holdings import run_limited
+from opensvc_hb.agent.service.holdings import managed_parts_of, run_limited
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.local_data import has_records, is_accepted, local_data_warnings, read_paths
 from opensvc_hb.agent.service.model import Service
@@ -31,7 +32,6 @@ from opensvc_hb.linux.managers.packages import Packages
 from opensvc_hb.linux.managers.systemd_unit import paths_of_unit
 from opensvc_hb.linux.managers.unit_groups import units_of
 from opensvc_hb.linux.readings import confirmed, one_round
-from opensvc_hb.linux.tracking.managed_parts import ManagedParts
 from opensvc_hb.node.comparison_records import (
     Description,
     Remark,
@@ -45,9 +45,9 @@ from opensvc_hb.node.comparison_records import (
 from opensvc_hb.node.finding.checks import check_finding
 from opensvc_hb.node.finding.record import Finding
 from opensvc_hb.node.ownership import HoldingKind, UsedDisk, names_of
+from opensvc_hb.parsing.printable import printable
 
 Result = TypeVar("Result")
-ApplicationsOf = Callable[[str], Mapping[str, ManagedParts]]
 STALL_LIMIT_S = 15.0
 _NOT_OBSERVED = "its processes were not observed: see whether its file is valid, and its engine answers"
 
@@ -59,14 +59,10 @@ class _Maintained(Protocol):
     def maintain(self) -> None: ...
 
 
-def run_comparisons(
-    loader: Loader,
-    applications_of: ApplicationsOf,
-    findings_of: Callable[[str], Sequence[Finding]],
-) -> dict[str, object]:
+def run_comparisons(loader: Loader) -> dict[str, object]:
     """Do the tasks that the daemon has left in a file, and return the encoded results."""
     tasks = decode_tasks(json.loads((loader.root.run / "hb.comparison").read_text()))
-    this_round = _Round(loader, tasks, applications_of)
+    this_round = _Round(loader, tasks)
     # Observation comes first: the guardian relies on it, and a description may take seconds.
     warnings = this_round.run_each(this_round.observe, tasks.to_describe)
     observed = []
@@ -77,7 +73,7 @@ def run_comparisons(
     with one_round():
         descriptions = this_round.run_each(this_round.describe, tasks.to_describe)
         differences = this_round.run_each(partial(_confirmed, this_round.compare), tasks.to_compare)
-        checked = this_round.run_each(partial(_confirmed, findings_of), tasks.to_check)
+        checked = this_round.run_each(partial(_confirmed, this_round.check), tasks.to_check)
     for svcname in checked.keys() & troubles.keys():
         checked[svcname] = [*checked[svcname], *troubles[svcname]]
     for finding in this_round.unreached_ports:
@@ -99,11 +95,10 @@ def _confirmed(find: Callable[[str], Sequence[Finding]], svcname: str) -> Sequen
 class _Round:
     """The tasks for one service at a time. A service of scripts alone has no file that lists its needs."""
 
-    def __init__(self, loader: Loader, tasks: RoundTasks, applications_of: ApplicationsOf) -> None:
+    def __init__(self, loader: Loader, tasks: RoundTasks) -> None:
         self._loader = loader
         self._root = loader.root
         self._tasks = tasks
-        self._applications_of = applications_of
         units = units_of(chain.from_iterable(tasks.holdings.values()))
         loader.read_units(units)
         self._packages = Packages(loader.run)
@@ -128,13 +123,19 @@ class _Round:
     def observe(self, svcname: str) -> list[str]:
         if find_script_service(self._root, svcname) is not None:
             return []
-        section = self._loader.settings_section
-        accepted = read_paths(self._loader.read_config(svcname), section, "accept_differences")
-        applications = {
-            rid: belongings.declaration for rid, belongings in self._applications_of(svcname).items()
-        }
-        is_busy = partial(is_in_action, self._root, svcname)
-        return self._observer.observe(svcname, Declared(applications, accepted, section), is_busy)
+        parts = managed_parts_of(self._loader.service(svcname))
+        applications = {rid: belongings.declaration for rid, belongings in parts.items()}
+        declared = Declared(applications, self._accepted(svcname), self._loader.settings_section)
+        return self._observer.observe(svcname, declared, partial(is_in_action, self._root, svcname))
+
+    def _accepted(self, svcname: str) -> tuple[str, ...]:
+        return read_paths(
+            self._loader.read_config(svcname), self._loader.settings_section, "accept_differences"
+        )
+
+    def check(self, svcname: str) -> list[Finding]:
+        findings = round_findings(self._loader, svcname)
+        return [it.with_facts(reason=printable(it.facts["reason"], CAUSE_CHARS_MAX)) for it in findings]
 
     def with_engine(self) -> list[str]:
         return [name for name in self._tasks.to_check if ENGINE in self._tasks.holdings.get(name, ())]
@@ -164,8 +165,7 @@ class _Round:
         troubles = mount_points.set_aside(of_others) if runs_elsewhere else []
         troubles += mount_points.review(of_others)
         self.remarks += [Remark(svcname, note) for note in mount_points.rename_notes()]
-        section = self._loader.settings_section
-        accepted = read_paths(self._loader.read_config(svcname), section, "accept_differences")
+        accepted = self._accepted(svcname)
         return [
             check_finding(svcname, subject, Severity.WARNING, text)._replace(is_advisory=True)
             for subject, text in troubles
@@ -218,8 +218,7 @@ class _Round:
             if find_script_service(self._root, svcname) is not None:
                 return []
             self._note_disks(svcname, peer.description.disks)
-            comparison = self._comparison(svcname)
-            return comparison.compare(peer.owner, peer.description)
+            return self._comparison(svcname).compare(peer.owner, peer.description)
         except DRIVER_ERRORS as error:  # a driver may raise anything
             return [not_compared(self._failure_text(error))]
 

@@ -9,13 +9,13 @@ Runs in: a process of its own, which the daemon starts; or the guardian, with th
 import sys
 from collections.abc import Sequence
 
-from opensvc_hb.agent.adapters.installed_copies import AgentsMoveCopy, CopyLoader, CopyOutcome
+from opensvc_hb.agent.adapters.installed_copies import AgentsMoveCopy, CopyLoader, CopyOutcome, sending_loader
 from opensvc_hb.agent.config.data_copies import copy_limit_s, is_each_minute
-from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import Service, ServiceResource
 from opensvc_hb.agent.support.lock import FREQUENT_COPY, LockHeldError, service_lock
-from opensvc_hb.agent.sync import frequent
+from opensvc_hb.agent.sync.action import PreemptedError
+from opensvc_hb.agent.sync.frequent import frequent_copies, interval_s, send_due
 from opensvc_hb.agent.sync.move_copy import MoveCopy
 from opensvc_hb.agent.sync.routes import lasting_routes
 from opensvc_hb.agent.sync.without_daemon import copy_of_guardian, remember_run
@@ -23,9 +23,7 @@ from opensvc_hb.core.model.effects import DataCopy
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.process.priority import drop_priority
 from opensvc_hb.linux.tracking.started_flag import is_started
-from opensvc_hb.node import paths
 from opensvc_hb.node.copy_senders import AHEAD_OF_STOP
-from opensvc_hb.node.installed_agent import choose_agent
 
 INTERVAL_S = 60.0
 
@@ -53,47 +51,43 @@ class _FrequentCopy(AgentsMoveCopy):
         return is_sent
 
 
-def send_beside_agent(loader: CopyLoader, svcname: str, nodes: Sequence[str]) -> int:
+def send_beside_agent(loader: CopyLoader, svcname: str, nodes: Sequence[str]) -> bool:
+    config = loader.read_config(svcname)
+    sections = [name for name in config.file.sections if name.startswith("sync#")]
+    rids = [rid for rid in sections if is_each_minute(config, rid) and loader.rsync_copy(svcname, rid)]
+    if not rids:
+        return True
+    print(INTERVAL_S, flush=True)  # noqa: T201  # the daemon reads the first line
+    copy = DataCopy(tuple(nodes), copy_limit_s(config), is_required=False, begins_early=False)
+    return _FrequentCopy(loader, svcname, copy).send(rids)
+
+
+def send_ahead_of_stop(loader: Loader, svcname: str) -> bool:
+    copy = copy_of_guardian(loader.root, svcname)
+    copy_class = AgentsMoveCopy if isinstance(loader, CopyLoader) else MoveCopy
+    return copy is None or copy_class(loader, svcname, copy).send_first()
+
+
+def main() -> int:
+    svcname, when, *nodes = sys.argv[1:]
+    loader = sending_loader()
+    if when == AHEAD_OF_STOP:
+        return 0 if send_ahead_of_stop(loader, svcname) else 1
+    remember_run(loader, svcname, nodes)
+    drop_priority()
     try:
-        config = loader.read_config(svcname)
-        sections = [name for name in config.file.sections if name.startswith("sync#")]
-        rids = [rid for rid in sections if is_each_minute(config, rid) and loader.rsync_copy(svcname, rid)]
-        if not rids:
-            return 0
-        print(INTERVAL_S, flush=True)  # noqa: T201  # the daemon reads the first line
-        copy = DataCopy(tuple(nodes), copy_limit_s(config), is_required=False, begins_early=False)
-        return 0 if _FrequentCopy(loader, svcname, copy).send(rids) else 1
-    except LockHeldError:  # another action has the service; the daemon tries again
+        if isinstance(loader, CopyLoader):
+            return 0 if send_beside_agent(loader, svcname, nodes) else 1
+        service = loader.service(svcname)
+        members = frequent_copies(service)
+        if members:
+            sys.stdout.write(f"{interval_s(members)}\n")
+        return 0 if send_due(loader, service, nodes, is_urgent=when == "now") else 1
+    except (LockHeldError, PreemptedError):  # another action has the service; the daemon tries again
         return 1
     except (HbError, OSError) as error:
         loader.log(svcname).error(f"the data were not copied: {error}")
         return 1
-
-
-def send_ahead_of_stop(root: paths.Root, svcname: str) -> int:
-    copy = copy_of_guardian(root, svcname)
-    if copy is None:
-        return 0
-    node = paths.node_name()
-    agent = choose_agent(root).active
-    if agent is None:
-        move_copy = MoveCopy(Loader(root, node), svcname, copy)
-    else:
-        move_copy = AgentsMoveCopy(CopyLoader(root, node, run, agent, True), svcname, copy)
-    return 0 if move_copy.send_first() else 1
-
-
-def main() -> int:
-    root = paths.root()
-    svcname, when, *nodes = sys.argv[1:]
-    if when == AHEAD_OF_STOP:
-        return send_ahead_of_stop(root, svcname)
-    remember_run(Loader(root, paths.node_name()), svcname, nodes)
-    agent = choose_agent(root).active
-    if agent is None:
-        return frequent.main()
-    drop_priority()
-    return send_beside_agent(CopyLoader(root, paths.node_name(), run, agent, True), svcname, nodes)
 
 
 if __name__ == "__main__":

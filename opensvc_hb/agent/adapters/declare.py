@@ -5,8 +5,9 @@ The same for every agent: the loader knows how that agent reads a file. Starts n
 
 import contextlib
 import functools
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
+from itertools import chain
 from pathlib import Path
 
 from opensvc_hb.agent.adapters.declaration import (
@@ -82,7 +83,7 @@ class _Declarer:
         self._errors = located_errors(loader.node_errors())
         self._declarations: dict[str, Declaration] = {}
         self._claimants: dict[str, Claimant] = {}
-        self._built: dict[str, tuple[ResolvedConfig, Service]] = {}
+        self._built: dict[str, Service] = {}
         self._without_heartbeat: list[ResolvedConfig] = []
 
     def read_files(self) -> None:
@@ -134,7 +135,7 @@ class _Declarer:
             declaration = _with_disks(self._loader, config, declaration, service)
             self._declarations[svcname] = _with_resources(declaration, service, problems)
             if service is not None:
-                self._built[svcname] = (config, service)
+                self._built[svcname] = service
         except DRIVER_ERRORS as error:  # a driver may raise anything
             problems.insert(0, f"{config.file.path}: its drivers fail: {format_fault(error)}")
             self._claimants[svcname] = make_claimant(config.file, svcname, None, declaration.name, run_rank)
@@ -143,21 +144,54 @@ class _Declarer:
         self._errors += located_errors(validation.errors, [svcname])
         self._errors += [file_error(config.file.path, problem, [svcname]) for problem in problems]
 
-    def query_managers(self, timeout_s: float) -> None:
-        answers = _query_managers(self._loader, self._declarations, self._built, timeout_s)
-        for svcname, (declaration, claims) in answers.items():
-            self._declarations[svcname] = declaration
+    def query_managers(self, limit_s: float) -> None:
+        """Add what the managers report. Without an answer in time, a service may hold anything."""
+        apps = list(chain.from_iterable(managed_parts_of(it).values() for it in self._built.values()))
+        units = dict.fromkeys(chain.from_iterable(app.units for app in apps))
+        unit_graph = UnitGraph(self._loader.run, units)
+        for app in apps:
+            app.graph = unit_graph
+        fetch_units = functools.partial(unit_graph.fetch, units)  # one query to systemd serves all services
+        tasks = {
+            name: functools.partial(self._query, it, fetch_units)
+            for name, it in self._declarations.items()
+            if name in self._built
+        }
+        answers = run_limited(tasks, limit_s)
+        for svcname in tasks:
+            declared = self._declarations[svcname]
+            unanswered = replace(declared, holds=(*declared.holds, UNKNOWN_HOLDING))
+            self._declarations[svcname], claims = answers.get(svcname, (unanswered, ()))
             claimant = self._claimants[svcname]
-            self._claimants[svcname] = claimant._replace(
-                claims=tuple(dict.fromkeys((*claimant.claims, *claims)))
-            )
+            all_claims = tuple(dict.fromkeys((*claimant.claims, *claims)))
+            self._claimants[svcname] = claimant._replace(claims=all_claims)
+
+    def _query(
+        self, declaration: Declaration, fetch_units: Callable[[], None]
+    ) -> tuple[Declaration, tuple[ExclusiveUse, ...]]:
+        """Return a completed declaration, and the further claims of its service."""
+        svcname = declaration.svcname
+        checked_service = self._built[svcname]
+        service = self._loader.completed(checked_service)
+        if managed_parts_of(service):
+            fetch_units()
+        started_service = self._loader.started_version(svcname)  # may have since removed resources
+        merged_service = service if started_service is None else with_removed(service, started_service)
+        from_file = declaration.holds if merged_service is checked_service else file_holdings(merged_service)
+        holds = all_holdings(from_file, managed_parts_of(merged_service).values())
+        monitoring = valid_monitoring(service, query_managers=True)
+        units = tuple(self_restarting_units(service, monitoring, holds))
+        declaration = replace(declaration, holds=holds, monitoring=monitoring, self_restarting=units)
+        claims = tuple(container_claims(service))
+        if service is not checked_service:
+            declaration = _with_disks(self._loader, checked_service.config, declaration, service)
+            claims += make_claimant(service.config.file, svcname, service, None).claims
+        return declaration, claims
 
     def refuse_conflicts(self) -> None:
         """Find services that use the same address, disk or name, also those outside the heartbeat."""
         claimants = list(self._claimants.values())
-        claims: list[ExclusiveUse] = []
-        for claimant in claimants:
-            claims += claimant.claims
+        claims = list(chain.from_iterable(claimant.claims for claimant in claimants))
         for config in self._without_heartbeat:
             claimants += _rival(self._loader, config, claims, None, self._history)
         for conflict in _conflicts(self._loader, claimants):
@@ -239,42 +273,6 @@ def _with_resources(declaration: Declaration, service: Service | None, problems:
     )
 
 
-def _query_managers(
-    loader: Loader,
-    decls: Mapping[str, Declaration],
-    parsed: Mapping[str, tuple[ResolvedConfig, Service]],
-    limit_s: float,
-) -> dict[str, tuple[Declaration, tuple[ExclusiveUse, ...]]]:
-    """Add what the managers report to the declarations, and return the further claims with each."""
-    app_belongings = [app for _, service in parsed.values() for app in managed_parts_of(service).values()]
-    units = dict.fromkeys(unit for app in app_belongings for unit in app.units)
-    unit_graph = UnitGraph(loader.run, units)
-    for app in app_belongings:
-        app.graph = unit_graph
-
-    def query_service(svcname: str) -> tuple[Declaration, tuple[ExclusiveUse, ...]]:
-        declaration = decls[svcname]
-        config, checked_service = parsed[svcname]
-        service = loader.completed(checked_service)
-        if managed_parts_of(service):
-            unit_graph.fetch(units)  # one query to systemd serves all services
-        started_service = loader.started_version(svcname)  # may have since removed resources
-        merged_service = service if started_service is None else with_removed(service, started_service)
-        from_file = declaration.holds if merged_service is checked_service else file_holdings(merged_service)
-        holds = all_holdings(from_file, managed_parts_of(merged_service).values())
-        monitoring = valid_monitoring(service, query_managers=True)
-        units_of_systemd = tuple(self_restarting_units(service, monitoring, holds))
-        full_decl = replace(declaration, holds=holds, monitoring=monitoring, self_restarting=units_of_systemd)
-        claims = tuple(container_claims(config.file, service))
-        if service is not checked_service:
-            full_decl = _with_disks(loader, config, full_decl, service)
-            claims += make_claimant(config.file, svcname, service, None).claims
-        return full_decl, claims
-
-    slow = {name: (replace(decls[name], holds=(*decls[name].holds, UNKNOWN_HOLDING)), ()) for name in parsed}
-    return {**slow, **run_limited({name: functools.partial(query_service, name) for name in parsed}, limit_s)}
-
-
 def _run_rank(history: Mapping[str, RunRecord], decl: Declaration) -> ConflictRank:
     return history[decl.name].conflict_rank(decl.svcname, decl.file) if decl.name in history else NEVER_RAN
 
@@ -283,19 +281,15 @@ def _unique_by_name(
     loader: Loader, declarations: Mapping[str, Declaration], runs: Mapping[str, RunRecord]
 ) -> tuple[Declaration, ...]:
     """Keep one service per heartbeat name, preferring the one that has run, or may be running, here."""
-    decl_by_name: dict[str, Declaration] = {}
+    by_name: dict[str, list[Declaration]] = {}
     for declaration in declarations.values():
-        first_decl = decl_by_name.setdefault(declaration.name, declaration)
-        if first_decl is not declaration:
-            decl_by_name[declaration.name] = max(
-                sorted((first_decl, declaration), key=lambda decl: decl.svcname),
-                key=lambda declared: (
-                    _run_rank(runs, declared),
-                    is_started(loader.root, declared.svcname),
-                    declared.svcname == declared.name,
-                ),
-            )
-    return tuple(decl_by_name.values())
+        by_name.setdefault(declaration.name, []).append(declaration)
+
+    def rank(declared: Declaration) -> tuple[ConflictRank, bool, bool]:
+        is_running = is_started(loader.root, declared.svcname)
+        return _run_rank(runs, declared), is_running, declared.svcname == declared.name
+
+    return tuple(max(sorted(rivals, key=lambda it: it.svcname), key=rank) for rivals in by_name.values())
 
 
 def _rival(
@@ -310,9 +304,9 @@ def _rival(
     raw_values = [entry.value for section in config_file.sections for entry in config_file.entries(section)]
     if config.node not in config.nodes or not may_conflict(raw_values, all_claims):
         return
-    validation = loader.check_file(config.svcname, config.file)
-    if validation.service is not None:
-        yield _claimant_of(config, validation.service, declaration, run_records)
+    service = loader.check_file(config.svcname, config.file).service
+    if service is not None:
+        yield _claimant_of(config, service, declaration, run_records)
 
 
 def _claimant_of(
@@ -325,20 +319,14 @@ def _claimant_of(
         run_rank = _run_rank(run_records, decl)
     claimant = make_claimant(conf.file, conf.svcname, service, decl.name if decl else None, run_rank)
     with contextlib.suppress(HbError):  # the daemon finds container conflicts later, when systemd answers
-        return claimant._replace(claims=(*claimant.claims, *container_claims(conf.file, service)))
+        return claimant._replace(claims=(*claimant.claims, *container_claims(service)))
     return claimant
 
 
-def conflict_text(loader: Loader, service: Service, file: Configuration | None = None) -> str:
-    """Return how a service conflicts with another one here, "" if it does not; `file`: if it is new."""
-    conflict = find_conflict(loader, service, file)
-    return "" if conflict is None else conflict.text
-
-
-def is_duplicate(loader: Loader, service: Service) -> bool:
-    """Tell whether this service duplicates the resources of another one that takes precedence here."""
+def conflict_text(loader: Loader, service: Service) -> str:
+    """Return how a service conflicts with another one here, "" if it does not."""
     conflict = find_conflict(loader, service)
-    return conflict is not None and conflict.is_copy
+    return "" if conflict is None else conflict.text
 
 
 def find_conflict(loader: Loader, service: Service, file: Configuration | None = None) -> Conflict | None:

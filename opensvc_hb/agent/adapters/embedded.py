@@ -49,14 +49,13 @@ class EmbeddedAgent(Agent):
         self._graphs_of_stop: dict[tuple[str, str], UnitGraph] = {}
 
     def loader(self, is_thorough: bool = False) -> Loader:
-        self._renew_loader()
+        self._loader = self._loader.renewed()
         return self._loader
 
     def start(self, svcname: str, may_begin: Callable[[], bool] = lambda: True) -> int:
         """Start the service, unless `may_begin`, called under the service's lock, returns False."""
-        self._renew_loader()
         try:
-            service = self._loader.service(svcname, cluster=True)
+            service = self.loader().service(svcname, cluster=True)
         except HbError as error:
             self._log_error(svcname, error)
             return 1
@@ -94,9 +93,8 @@ class EmbeddedAgent(Agent):
         return self._stop(svcname, options)
 
     def _stop(self, svcname: str, options: Options) -> int:
-        self._renew_loader()
         try:
-            service = self._loader.running(svcname, cluster=True)
+            service = self.loader().running(svcname, cluster=True)
             self._graphs_of_stop = {
                 (svcname, rid): app.graph for rid, app in managed_parts_of(service).items()
             }
@@ -113,14 +111,6 @@ class EmbeddedAgent(Agent):
             return restart_resource(self._loader, watched, rid, attempt, may_begin=may_begin)
 
         return self._with_service(svcname, restart_watched)
-
-    def announce(self, svcname: str) -> int:
-        def run_action(service: Service) -> int:
-            for member in service.enabled:
-                member.resource.announce()
-            return 0
-
-        return self._with_service(svcname, run_action)
 
     def verify(self, svcname: str, after_stop: bool = False) -> ProbeResult:
         if self._complete_guardians_kill(svcname):  # a script's check may then trust a stale lock file
@@ -154,9 +144,8 @@ class EmbeddedAgent(Agent):
         """Probe, after a stop, whether any part of the service is still active here."""
         if started_flag.is_started(self._root, svcname):
             return self.verify(svcname, after_stop=True)
-        self._renew_loader()
         try:
-            service = self._loader.running(svcname, was_stopped=True)
+            service = self.loader().running(svcname, was_stopped=True)
             for rid, app in managed_parts_of(service).items():
                 app.graph = self._graphs_of_stop.pop((svcname, rid), app.graph)
             return probe_leftovers(service)
@@ -176,6 +165,3 @@ class EmbeddedAgent(Agent):
 
     def status(self, svcname: str) -> ServiceStatus:
         return background_status(self._round_loader or self.loader(), svcname)
-
-    def _renew_loader(self) -> None:
-        self._loader = self._loader.renewed()

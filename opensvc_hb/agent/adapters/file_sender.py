@@ -5,15 +5,12 @@ Runs in: a process of its own, which the daemon starts with the arguments NODE a
 
 import sys
 
-from opensvc_hb.agent.adapters.installed_copies import CopyLoader, UnstampedRun
-from opensvc_hb.agent.run_tool import run
+from opensvc_hb.agent.adapters.installed_copies import CopyLoader, UnstampedRun, sending_loader
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.sync.action import send_service_files
 from opensvc_hb.agent.sync.debts import is_owed
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.process.priority import drop_priority
-from opensvc_hb.node import paths
-from opensvc_hb.node.installed_agent import choose_agent
 from opensvc_hb.node.unsent_files import Transfer
 
 
@@ -37,11 +34,7 @@ def catch_up(loader: Loader, transfer: Transfer) -> int:
 def main() -> int:
     drop_priority()
     node, svcname = sys.argv[1:]
-    root = paths.root()
-    agent = choose_agent(root).active
-    if agent is None:
-        return catch_up(Loader(root, paths.node_name()), Transfer(svcname, node))
-    return catch_up(CopyLoader(root, paths.node_name(), run, agent, True), Transfer(svcname, node))
+    return catch_up(sending_loader(), Transfer(svcname, node))
 
 
 if __name__ == "__main__":

@@ -360,13 +360,8 @@ class InstalledAdapter(Agent):
             resource.clear_up()
         return 0
 
-    def announce(self, svcname: str) -> int:
-        def run_action(service: Service) -> int:
-            for member in _addresses(service):
-                member.resource.announce()
-            return 0
-
-        return self._with_service(svcname, run_action)
+    def _announced(self, service: Service) -> list[ServiceResource]:
+        return [member for member in service.enabled if member.group == "ip" and is_known(service, member)]
 
     # -- status --------------------------------------------------------------------------
 
@@ -491,9 +486,8 @@ class InstalledAdapter(Agent):
 
     def _status(self, svcname: str) -> ServiceStatus:
         """Return the agent's refreshed status; raises NoStatus."""
-        result = installed_commands.run_query(
-            self._agent, self._run_query, svcname, self._agent.status_argv(svcname)
-        )
+        argv = self._agent.status_argv(svcname)
+        result = installed_commands.run_query(self._agent, self._run_query, svcname, argv)
         return installed_commands.parse_status(svcname, result.stdout, result.stderr)
 
 
@@ -510,10 +504,6 @@ def _stop_at_once(service: Service, times: StopTimes) -> bool:
 def _exclusive(holdings: Iterable[Holding]) -> list[Holding]:
     """Return the disks and addresses; an address has no interface here."""
     return [identity_of(holding) for holding in holdings if holding.kind in _EXCLUSIVE_KINDS]
-
-
-def _addresses(service: Service) -> list[ServiceResource]:
-    return [member for member in service.enabled if member.group == "ip" and is_known(service, member)]
 
 
 def _is_dead_container(service: Service, member: ServiceResource) -> bool:

@@ -126,34 +126,24 @@ def unknown_service_reason(agent: InstalledAgent, config: ResolvedConfig) -> str
 
 
 def refuse_orchestrate(agent: InstalledAgent, config: ResolvedConfig) -> None:
-    config_file = config.file
-    entry = config_file.lookup(DEFAULT, "orchestrate")
+    entry = config.file.lookup(DEFAULT, "orchestrate")
     if agent.family is Family.V2 and entry is not None and entry.value.strip().lower() != "no":
         reason = f"{entry.value} has the agent's own daemon start it, next to the heartbeat: set it to no"
-        raise ConfigurationError(config_file.path, entry.line, f"{DEFAULT}.orchestrate", reason)
+        raise config.location_of(entry).error(reason)
 
 
-def _autostart_errors(agent: InstalledAgent, config: ResolvedConfig) -> Iterator[ConfigurationError]:
-    """Report that agent 1.5 starts a service at boot in spite of the heartbeat."""
+def file_errors(agent: InstalledAgent, config: ResolvedConfig) -> Iterator[ConfigurationError]:
+    """Report a start at boot by agent 1.5, and the disk sections in the older syntax for agent 2.1."""
     entry = config.file.lookup(DEFAULT, "autostart_node")
-    if entry is None or not entry.value.strip() or not agent.is_1_5:
-        return
-    problem = f"{agent.name} starts it at boot, though another node may have it: remove this line"
-    yield ConfigurationError(config.file.path, entry.line, f"{DEFAULT}.autostart_node", problem)
-
-
-def _skip_errors(agent: InstalledAgent, config: ResolvedConfig) -> Iterator[ConfigurationError]:
-    """Report disk sections in the older syntax, which agent 2.1 ignores at a start."""
+    if entry is not None and entry.value.strip() and agent.is_1_5:
+        problem = f"{agent.name} starts it at boot, though another node may have it: remove this line"
+        yield config.location_of(entry).error(problem)
     for section, line in config.file.section_lines.items():
         family, _, section_index = section.partition("#")
         kind = OLD_DISK_SECTIONS.get(family)
         if agent.family is Family.V2 and kind:
             problem = f"{agent.name} ignores it: write [disk#{section_index}] and type = {kind}"
             yield ConfigurationError(config.file.path, line, section, problem)
-
-
-def file_errors(agent: InstalledAgent, config: ResolvedConfig) -> list[ConfigurationError]:
-    return [*_autostart_errors(agent, config), *_skip_errors(agent, config)]
 
 
 def monitoring_errors(service: Service) -> Iterator[ConfigurationError]:

@@ -8,21 +8,23 @@ Runs in: a worker of the runner; `copy_sender`.
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
-from opensvc_hb.agent.actions.sequences import Options
 from opensvc_hb.agent.adapters.installed_loader import InstalledLoader
 from opensvc_hb.agent.config.data_copies import data_sections
 from opensvc_hb.agent.config.sync_schedule import EACH_MINUTE_DELAY_MIN
 from opensvc_hb.agent.config.values import value_of
 from opensvc_hb.agent.drivers import NoDriver
 from opensvc_hb.agent.resource import Peer
+from opensvc_hb.agent.run_tool import run
+from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import Service, ServiceResource
 from opensvc_hb.agent.support.log import ServiceLog
-from opensvc_hb.agent.support.progress import Progress
 from opensvc_hb.agent.sync.action import SERVICE_FILES_RID, SyncRun
 from opensvc_hb.agent.sync.move_copy import MoveCopy
 from opensvc_hb.core.model.states import Status
 from opensvc_hb.core.model.status import ResourceStatus
 from opensvc_hb.linux.clock import boottime
+from opensvc_hb.node import paths
+from opensvc_hb.node.installed_agent import choose_agent
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.state_file import StateFile
 
@@ -83,6 +85,14 @@ class CopyLoader(InstalledLoader):
         return builder._make_resource(section, driver)  # the loader's own builder
 
 
+def sending_loader() -> Loader:
+    """Return the loader of a process that sends this node's copies, with whichever agent."""
+    root = paths.root()
+    agent = choose_agent(root).active
+    node = paths.node_name()
+    return Loader(root, node) if agent is None else CopyLoader(root, node, run, agent, is_thorough=True)
+
+
 class AgentsMoveCopy(MoveCopy):
     """The copies of one stop, with a `CopyLoader`."""
 
@@ -101,7 +111,7 @@ class AgentsMoveCopy(MoveCopy):
         return members
 
     def _sync_run(self, service: Service, lock_fd: int | None) -> SyncRun:
-        return UnstampedRun(self._loader, service, self._log, Options(), True, lock_fd, Progress())
+        return UnstampedRun(self._loader, service, lock_fd)
 
 
 class _AgentsPeer(Peer):

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 from opensvc_hb.agent.adapters.installed_commands import kept_status
 from opensvc_hb.agent.adapters.installed_names import AgentContainer, UncheckedStorage
-from opensvc_hb.agent.adapters.installed_sections import data_dir_of, has_trigger, tags_of
+from opensvc_hb.agent.adapters.installed_sections import data_dir_of, tags_of
 from opensvc_hb.agent.config.tags import INDEPENDENT_TAG
 from opensvc_hb.agent.config.values import FALSE_WORDS, is_disabled, is_set, value_of
 from opensvc_hb.agent.resource import Severity
@@ -68,9 +68,7 @@ def _is_awaited_guest(service: Service, section: str) -> bool:
     config = service.config
     if not section.startswith("container#") or value_of(config, section, "type").lower() != "kvm":
         return False
-    has_next_trigger = has_trigger(config, [section], "post_start") or has_trigger(
-        config, [section], "blocking_post_start"
-    )
+    has_next_trigger = any(value_of(config, section, name) for name in ("post_start", "blocking_post_start"))
     return has_next_trigger or any(member.rid.startswith("app#") for member in service.enabled)
 
 

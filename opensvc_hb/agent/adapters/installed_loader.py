@@ -68,7 +68,6 @@ from opensvc_hb.agent.service.holdings import file_holdings
 from opensvc_hb.agent.service.loader import Loader, ValidationResult
 from opensvc_hb.agent.service.model import Check, Service, ServiceResource
 from opensvc_hb.agent.support import saved_config
-from opensvc_hb.agent.support.daemon_link import Send
 from opensvc_hb.agent.support.log import ServiceLog
 from opensvc_hb.errors import ConfigurationError, HbError
 from opensvc_hb.linux.tracking import former_holdings
@@ -113,12 +112,10 @@ class _InspectionBuilder(ServiceBuilder):
     family = Family.V2
     has_steps = True  # False for agents before 1.8, whose actions our drivers take no part in
 
-    def build_checks(self) -> tuple[Check, ...]:
-        """Return the checks that are valid and enabled."""
-        checks = [
-            self._build_check(section) for section in self.file.sections if section.startswith("check#")
-        ]
-        return tuple(filter(None, checks))
+    def validate_checks(self) -> None:
+        for section in self.file.sections:
+            if section.startswith("check#"):
+                self._build_check(section)
 
     def _build_check(self, section: str) -> Check | None:
         error_count = len(self.errors)
@@ -152,7 +149,7 @@ class _InspectionBuilder(ServiceBuilder):
         except DRIVER_ERRORS:  # a driver may raise anything; the section is then reported as unknown
             member = self._unchecked(section, "")
         if isinstance(member.resource, ForeignResource):
-            member.resource.holdings = section_holdings(self.config, section, self.uses_dns)
+            member.resource.holdings = tuple(section_holdings(self.config, section, self.uses_dns))
         if isinstance(member.resource, AgentProgram) and member.resource.is_application:
             self._read_program(member.resource)
         if isinstance(member.resource, AgentUnit):
@@ -185,7 +182,9 @@ class _InspectionBuilder(ServiceBuilder):
         if driver is None:
             return self._unchecked(section, "")
         self.errors.clear()
-        member = self._make_resource(section, address_driver(driver) if driver.group == "ip" else driver)
+        if driver.group == "ip":
+            driver = address_driver(driver)  # type: ignore[arg-type]  # a class has its own hash
+        member = self._make_resource(section, driver)
         if member is None:
             first_error = next(iter(self.errors.values()))
             return self._unchecked(section, first_error.where.partition("@")[0].partition(".")[2])
@@ -333,21 +332,11 @@ class InstalledLoader(Loader):
         super().__init__(root, node, run)
         self._agent = agent
         self._is_thorough = is_thorough
-        self._answers: dict[tuple[str, ...], str] = {}
+        self._cache["answers"] = {}  # now, so that the loaders for other nodes share them
 
     @property
     def finder(self) -> DriverFinder:
         return self._get_cached("finder", DriverFinder.for_inspection)
-
-    def for_node(self, node: str) -> Loader:
-        loader = InstalledLoader(self.root, node, self.run, self._agent, self._is_thorough)
-        loader._answers = self._answers
-        return loader
-
-    def _new_loader(self, send: Send | None, write: Callable[[str], None]) -> Loader:
-        loader = InstalledLoader(self.root, self.node, self.run, self._agent, self._is_thorough)
-        loader.send = send
-        return loader
 
     def log(self, svcname: str) -> ServiceLog:
         return ServiceLog(svcname)  # the service's log file is the agent's
@@ -372,9 +361,7 @@ class InstalledLoader(Loader):
         if entry is not None and set("{*$") & set(entry.value):
             nodes = re.sub(r"[\[\],']", " ", self._evaluate(svcname, DEFAULT, "nodes")).split()
             sections[DEFAULT]["nodes"] = entry._replace(value=" ".join(nodes))
-        own_path = (
-            f"{self.root.service_stem(svcname)}{path.suffix}"  # scripts and volumes are found from there
-        )
+        own_path = self.root.service_stem(svcname) + path.suffix  # scripts and volumes are found from there
         return Configuration(own_path, sections, file.section_lines, file.notices)
 
     def _evaluate(self, path: str, section: str, keyword: str) -> str:
@@ -382,10 +369,11 @@ class InstalledLoader(Loader):
         if not (self._is_thorough or keyword in _HOLDING_KEYWORDS or section.startswith("volume#")):
             return ""
         argv = tuple(eval_argv(self._agent, path, section, keyword))
-        if argv not in self._answers:
+        answers: dict[tuple[str, ...], str] = self._get_cached("answers", dict)
+        if argv not in answers:
             result = run_query(self._agent, self.run, path, argv)
-            self._answers[argv] = result.stdout.strip() if result.status == 0 else ""
-        return self._answers[argv]
+            answers[argv] = result.stdout.strip() if result.status == 0 else ""
+        return answers[argv]
 
     def read_config(self, svcname: str) -> ResolvedConfig:
         return AgentConfig(super().read_config(svcname), self._agent, svcname, None)
@@ -407,7 +395,7 @@ class InstalledLoader(Loader):
         """Build a service without a question to the agent, and report what the heartbeat cannot obey."""
         file = file or self.file(svcname)
         builder = self._builder(svcname, file, svcname, asks=False)
-        builder.build_checks()
+        builder.validate_checks()
         errors = [*file_errors(self._agent, builder.config), *builder.errors.values(), *builder.unknown]
         service = self._assemble(svcname, file, asks=False)
         return ValidationResult([*errors, *monitoring_errors(service)], [], service)
@@ -507,11 +495,10 @@ class InstalledLoader(Loader):
         members = []
         for member in builder.assemble().members:
             member.resource.rid = f"{user.rid}/{member.rid}"
-            unwatched = member._replace(monitor=False, restart_count_max=0)
+            optional = member.optional or user.optional
+            standby = member.standby or stays_up
             members.append(
-                unwatched._replace(
-                    optional=member.optional or user.optional, standby=member.standby or stays_up
-                )
+                member._replace(monitor=False, restart_count_max=0, optional=optional, standby=standby)
             )
         return members
 

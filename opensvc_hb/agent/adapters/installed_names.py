@@ -5,6 +5,7 @@ and `stop` ends what the agent has left.
 """
 
 import contextlib
+import functools
 import re
 from collections.abc import Iterator, Sequence
 from pathlib import Path
@@ -43,7 +44,6 @@ _SETTINGS_OF_AN_ACTION = (
     "was_just_started",
     "is_elsewhere",
 )
-_address_drivers: dict[type[Resource], type[Resource]] = {}
 
 
 def _word(name: str, names: Names, *aliases: str) -> Keyword:
@@ -326,13 +326,10 @@ class AgentAddress(ForeignResource):
         return tuple(address._replace(name=f"{address.name} on {interface}") for address in self.holdings)
 
 
-def address_driver(driver: type[Resource]) -> type[Resource]:
+@functools.cache
+def address_driver(driver: type) -> type[Resource]:
     """Return our driver of addresses for a section of an installed agent."""
-    if driver not in _address_drivers:
-        _address_drivers[driver] = type(
-            driver.__name__, (AgentAddress, driver), {"__module__": driver.__module__}
-        )
-    return _address_drivers[driver]
+    return type(driver.__name__, (AgentAddress, driver), {"__module__": driver.__module__})
 
 
 class AgentFlag(ForeignResource):

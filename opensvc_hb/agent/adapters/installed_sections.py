@@ -108,10 +108,6 @@ def holdings_of(config: ResolvedConfig) -> Iterator[Holding]:
         yield from section_holdings(config, section)
 
 
-def section_holdings(config: ResolvedConfig, section: str, use_dns: bool = False) -> tuple[Holding, ...]:
-    return tuple(_HoldingReader(config, use_dns).of_section(section))
-
-
 def volume_of(config: ResolvedConfig, section: str, written_name: str) -> Volume:
     """Return the volume of a [volume#N] whose keyword `name` has this value."""
     base_name, at_sign, namespace = config.svcname.partition("@")
@@ -122,58 +118,36 @@ def volume_of(config: ResolvedConfig, section: str, written_name: str) -> Volume
     return Volume(name, object_path(name + at_sign + namespace, "vol"), folder / "vol" / f"{name}.conf")
 
 
-class _HoldingReader:
-    """Reads the holdings of the sections of one service or volume."""
+def section_holdings(config: ResolvedConfig, section: str, use_dns: bool = False) -> Iterator[Holding]:
+    family = section.partition("#")[0]
+    type_name = value_of(config, section, "type").lower()
+    disk_type = type_name if family == "disk" else family
+    if family == "fs":
+        yield from _file_system_holdings(config, section, type_name)
+    elif family == "ip":
+        for address in _resolve_addresses(value_of(config, section, "ipname"), use_dns):
+            yield Holding(HoldingKind.ADDRESS, address)
+    elif disk_type in _DISK_HOLDINGS:
+        kind, keywords = _DISK_HOLDINGS[disk_type]
+        values = (value_of(config, section, keyword) for keyword in keywords)
+        yield from (Holding(kind, name) for name in next(filter(None, values), "").split())
+    elif family == "container" and type_name == "kvm":
+        yield Holding(HoldingKind.MACHINE, value_of(config, section, "name") or config.svcname.split("@")[0])
+    elif (
+        family == "container" and type_name in ("docker", "podman") and not has_own_engine(config, type_name)
+    ):
+        yield Holding(HoldingKind.CONTAINER, f"{type_name}:{container_name(config, section)}")
 
-    def __init__(self, config: ResolvedConfig, use_dns: bool) -> None:
-        self._config = config
-        self._use_dns = use_dns
 
-    def of_section(self, section: str) -> Iterator[Holding]:
-        family = section.partition("#")[0]
-        type_name = value_of(self._config, section, "type").lower()
-        disk_type = type_name if family == "disk" else family
-        if family == "fs":
-            yield from self._of_file_system(section, type_name)
-        elif family == "ip":
-            host = self._value(section, "ipname")
-            for address in _resolve_addresses(host, self._use_dns):
-                yield Holding(HoldingKind.ADDRESS, address)
-        elif disk_type in _DISK_HOLDINGS:
-            kind, keywords = _DISK_HOLDINGS[disk_type]
-            for name in self._value(section, *keywords).split():
-                yield Holding(kind, name)
-        elif family == "container":
-            yield from self._of_container(section, type_name)
-
-    def _value(self, section: str, *keywords: str) -> str:
-        """Return the value of the first of these keywords that has one."""
-        for keyword in keywords:
-            text = value_of(self._config, section, keyword)
-            if text:
-                return text
-        return ""
-
-    def _of_file_system(self, section: str, type_name: str) -> Iterator[Holding]:
-        config = self._config
-        mount_point = self._value(section, "mnt")
-        if not mount_point.startswith("/"):
-            return
-        yield Holding(HoldingKind.MOUNT_POINT, mount_point.rstrip("/") or "/")
-        device = self._value(section, "dev")
-        staying = {
-            value_of(config, name, "dev") for name in config.file.sections if _may_stay_up(config, name)
-        }
-        if is_device(device, type_name, value_of(config, section, "mnt_opt")) and device not in staying:
-            yield Holding(HoldingKind.DEVICE, device)
-
-    def _of_container(self, section: str, type_name: str) -> Iterator[Holding]:
-        if type_name == "kvm":
-            yield Holding(
-                HoldingKind.MACHINE, self._value(section, "name") or self._config.svcname.split("@")[0]
-            )
-        elif type_name in ("docker", "podman") and not has_own_engine(self._config, type_name):
-            yield Holding(HoldingKind.CONTAINER, f"{type_name}:{container_name(self._config, section)}")
+def _file_system_holdings(config: ResolvedConfig, section: str, type_name: str) -> Iterator[Holding]:
+    mount_point = value_of(config, section, "mnt")
+    if not mount_point.startswith("/"):
+        return
+    yield Holding(HoldingKind.MOUNT_POINT, mount_point.rstrip("/") or "/")
+    device = value_of(config, section, "dev")
+    staying = {value_of(config, name, "dev") for name in config.file.sections if _may_stay_up(config, name)}
+    if is_device(device, type_name, value_of(config, section, "mnt_opt")) and device not in staying:
+        yield Holding(HoldingKind.DEVICE, device)
 
 
 def container_name(config: ResolvedConfig, section: str) -> str:

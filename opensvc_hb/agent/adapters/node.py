@@ -21,7 +21,6 @@ from opensvc_hb.agent.adapters.declaration import Declaration, Declarations
 from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
 from opensvc_hb.agent.adapters.installed import InstalledAdapter
 from opensvc_hb.agent.adapters.no_agent import NoAgent
-from opensvc_hb.agent.adapters.preflight import round_document
 from opensvc_hb.agent.adapters.script_services import ScriptService
 from opensvc_hb.agent.adapters.unobeyed_keywords import failover_notices
 from opensvc_hb.agent.config.script_lines import find_script_service, has_svc_file
@@ -32,12 +31,10 @@ from opensvc_hb.agent.service.foreign_holdings import ExternalUse
 from opensvc_hb.agent.service.holdings import (
     LOOKUP_LIMIT_S,
     QUICK_LOOKUP_S,
-    managed_parts_of,
     run_limited,
 )
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.mount_points import forget_removed_services
-from opensvc_hb.agent.support.run_script import run_script
 from opensvc_hb.agent.sync.move_copy import forget_last_copy
 from opensvc_hb.core.model.config import NO_MONITORING
 from opensvc_hb.core.model.effects import NOTICE_S, DataCopy
@@ -52,7 +49,6 @@ from opensvc_hb.linux.storage.mounts import read_mounts
 from opensvc_hb.linux.storage.queueing import Queues, maps_of
 from opensvc_hb.linux.storage.system_mounts import system_mounts
 from opensvc_hb.linux.tracking import busy, started_flag
-from opensvc_hb.linux.tracking.managed_parts import ManagedParts
 from opensvc_hb.linux.tracking.mount_blocks import blocking_conditions
 from opensvc_hb.linux.tracking.stale_mounts import StaleMounts
 from opensvc_hb.node.finding.file_errors import (
@@ -249,7 +245,7 @@ class NodeAdapter:
             if not may_begin():
                 return 1
             # Run the check script before taking the service's lock: the script may itself need that lock.
-            exit_code = run_check(check_script, svcname, self._root, self._loader.log(svcname), run_script)
+            exit_code = run_check(check_script, svcname, self._root, self._loader.log(svcname))
             if exit_code != 0:
                 return exit_code
         exit_status = self._agent.start(svcname, may_begin)
@@ -375,12 +371,7 @@ class NodeAdapter:
         return self._script_use(svcname).extend_status(found, self._root, svcname)
 
     def compare(self) -> dict[str, object]:
-        loader = self._agent.loader(is_thorough=True)
-
-        def applications_of(svcname: str) -> Mapping[str, ManagedParts]:
-            return managed_parts_of(loader.service(svcname))
-
-        return run_comparisons(loader, applications_of, partial(round_document, loader))
+        return run_comparisons(self._agent.loader(is_thorough=True))
 
     def _probe_by_flag(self, svcname: str) -> ProbeResult:
         if started_flag.is_started(self._root, svcname):

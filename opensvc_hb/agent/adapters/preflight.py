@@ -7,6 +7,7 @@ which adds the advice and what the daemon learns from the statuses. Changes noth
 import contextlib
 from collections.abc import Iterable, Iterator
 from fnmatch import fnmatch
+from functools import partial
 from pathlib import Path
 
 from opensvc_hb.agent.adapters.comparison.probes import probe
@@ -17,11 +18,12 @@ from opensvc_hb.agent.adapters.installed_loader import InstalledLoader
 from opensvc_hb.agent.adapters.installed_needs import driver_findings, tool_findings
 from opensvc_hb.agent.adapters.repairs import requirement_command
 from opensvc_hb.agent.adapters.script_services import script_use
+from opensvc_hb.agent.config.keywords import Keyword
 from opensvc_hb.agent.config.late_writes import left_out_sections
 from opensvc_hb.agent.config.named import named_in
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.script_lines import find_script_service
-from opensvc_hb.agent.config.sections import DEFAULT_KEYWORDS, KEYS, STONITH
+from opensvc_hb.agent.config.sections import DEFAULT_KEYWORDS, STONITH
 from opensvc_hb.agent.config.tags import tag_notices
 from opensvc_hb.agent.config.useless_sections import useless_sections
 from opensvc_hb.agent.drivers import DRIVER_ERRORS, format_fault
@@ -57,7 +59,7 @@ from opensvc_hb.node.finding.checks import HINT, JOB_KIND, as_advice, as_sendabl
 from opensvc_hb.node.finding.record import Finding
 from opensvc_hb.node.installed_agent import Driver, choose_agent
 from opensvc_hb.node.services_table import ServiceLine, linked_service, read_checked, services_path
-from opensvc_hb.parsing.ini import DEFAULT, parse
+from opensvc_hb.parsing.ini import DEFAULT
 from opensvc_hb.parsing.printable import printable
 
 NODE_ITSELF = ""  # stands for a service's name in the findings that concern all services
@@ -69,7 +71,7 @@ _ACCEPTABLE = (Severity.UNKNOWN, Severity.WARNING)
 def node_findings(loader: Loader, units: Iterable[str] = ()) -> tuple[Finding, ...]:
     """Return the findings of all services, which have these `units`, and of the node; no errors of files."""
     checker = _NodeChecker(loader, Occasion.CHECK)
-    checker.read_units(units)
+    checker.loader.read_units(units)
     findings: list[Finding] = []
     with one_round():
         for svcname in (*checker.svcnames(), NODE_ITSELF):
@@ -89,21 +91,12 @@ def round_findings(loader: Loader, svcname: str) -> list[Finding]:
     return [finding for finding in findings if finding.severity not in (Severity.ADVICE, Severity.DANGER)]
 
 
-def round_document(loader: Loader, svcname: str) -> list[Finding]:
-    """Return `round_findings` as a worker sends them to the daemon."""
-    findings = round_findings(loader, svcname)
-    return [
-        finding.with_facts(reason=printable(finding.facts["reason"], CAUSE_CHARS_MAX)) for finding in findings
-    ]
-
-
 def config_text_findings(loader: Loader, svcname: str, path: Path, text: str) -> tuple[Finding, ...]:
     """Return the embedded agent's findings for a file that is not written yet."""
     service = loader.check_text(svcname, path, text).service
     if service is None:
         return ()
-    config = ResolvedConfig(parse(text, str(path), KEYS), svcname, loader.node, loader.cluster_nodes)
-    return tuple(_ServiceChecker(loader, service, config, Occasion.CHECK).findings())
+    return tuple(_ServiceChecker(loader, service, service.config, Occasion.CHECK).findings())
 
 
 def boot_findings(run: Run, occasion: Occasion = Occasion.CHECK) -> Iterator[Finding]:
@@ -126,22 +119,18 @@ class _NodeChecker:
     """Chooses the checks by what drives a service, and applies what a person has accepted."""
 
     def __init__(self, loader: Loader, occasion: Occasion) -> None:
-        self._loader = loader
+        self.loader = loader
         self._root = loader.root
         self._occasion = occasion
         self._choice = choose_agent(loader.root)
         if self._choice.active is not None and not isinstance(loader, InstalledLoader):
             agent = self._choice.active
-            self._loader = InstalledLoader(loader.root, loader.node, loader.run, agent, is_thorough=True)
-        self._settings_section = self._loader.settings_section
+            self.loader = InstalledLoader(loader.root, loader.node, loader.run, agent, is_thorough=True)
         all_lines = read_checked(services_path(loader.root))[0]
         self._lines = [line for line in all_lines if loader.node in line.nodes]
 
-    def read_units(self, units: Iterable[str]) -> None:
-        self._loader.read_units(units)
-
     def svcnames(self) -> list[str]:
-        with_file = self._loader.svcnames()
+        with_file = self.loader.svcnames()
         with_script = [line.name for line in self._lines if find_script_service(self._root, line.name)]
         # A line that has the hb name of a file's service belongs to that service, and its script is unused.
         hb_names = {self._hb_name(svcname) for svcname in with_file} if with_script else set()
@@ -149,7 +138,7 @@ class _NodeChecker:
 
     def _hb_name(self, svcname: str) -> str:
         try:
-            declaration = read_declaration(self._config(svcname))
+            declaration = read_declaration(self.loader.read_config(svcname))
         except HbError:  # an invalid file is reported elsewhere
             return ""
         return "" if declaration is None else declaration.name
@@ -158,19 +147,22 @@ class _NodeChecker:
         """Return the findings of a service or of the node; raises HbError if its file cannot be used."""
         if svcname == NODE_ITSELF:
             has_systemd = self._root.top == Path("/") and Path("/run/systemd/system").is_dir()
-            findings = list(boot_findings(self._loader.run, self._occasion)) if has_systemd else []
+            findings = list(boot_findings(self.loader.run, self._occasion)) if has_systemd else []
             findings += self._of_our_driver()
             return [self._unless_accepted(finding, self.svcnames()) for finding in findings]
         line = find_script_service(self._root, svcname)
         if line is not None:
             return list(self._of_script_service(line))
-        return [self._unless_accepted(finding, [svcname]) for finding in self._of_file(self._config(svcname))]
+        return [
+            self._unless_accepted(finding, [svcname])
+            for finding in self._of_file(self.loader.read_config(svcname))
+        ]
 
     def _of_our_driver(self) -> Iterator[Finding]:
         agent = self._choice.active
-        if agent is None or not any(map(self._hb_name, self._loader.svcnames())):
+        if agent is None or not any(map(self._hb_name, self.loader.svcnames())):
             return
-        for finding in driver_findings(agent, self._loader.run):
+        for finding in driver_findings(agent, self.loader.run):
             yield check_finding(NODE_ITSELF, "agent.driver", finding.severity, finding.cause, finding.fix)
 
     def _of_agents_tools(self, service: Service) -> Iterator[Finding]:
@@ -180,29 +172,25 @@ class _NodeChecker:
             return
         for finding in tool_findings(agent, service, self._root.top):
             subject = f"agent.{finding.keyword}"
-            located = check_finding(
-                service.name, subject, finding.severity, finding.cause, finding.fix, place=service.name
-            )
-            yield as_advice(located, is_hint=True) if finding.severity is Severity.ADVICE else located
-
-    def _config(self, svcname: str) -> ResolvedConfig:
-        return self._loader.read_config(svcname)
+            located = check_finding(service.name, subject, finding.severity, finding.cause, finding.fix)
+            yield _hint_if_advice(located.with_facts(place=service.name))
 
     def _unless_accepted(self, finding: Finding, svcnames: Iterable[str]) -> Finding:
         """Turn a finding that one of these services accepts into advice, or say how to accept it."""
         if finding.severity not in _ACCEPTABLE:
             return finding
+        section = self.loader.settings_section
         accepted: list[str] = []
         for svcname in svcnames:
             with contextlib.suppress(HbError):  # a service without a readable file accepts nothing
-                accepted += read_paths(self._config(svcname), self._settings_section, "accept_differences")
+                accepted += read_paths(self.loader.read_config(svcname), section, "accept_differences")
         if any(fnmatch(finding.subject, pattern) for pattern in accepted):
             return as_advice(finding)
         is_passing = finding.facts.get("kind") == FindingKind.TIMED_OUT.value
         if finding.fix or is_passing or finding.service == NODE_ITSELF:
             return finding
         line = f"accept_differences = {' '.join((*accepted, finding.subject))}"
-        return finding.with_facts(acceptance=line, section=self._settings_section)
+        return finding.with_facts(acceptance=line, section=section)
 
     def _of_script_service(self, line: ServiceLine) -> Iterator[Finding]:
         yield from self._of_column(line.name, line, "script", line.script)
@@ -257,32 +245,29 @@ class _NodeChecker:
     def _of_mount_points(self, service: Service) -> Iterator[Finding]:
         """An ordinary upgrade of a package may fill a mount point, so that is a note, and no alarm."""
         if self._occasion is Occasion.CHECK:
-            for path, text in MountPoints(self._loader, service).filled():
+            for path, text in MountPoints(self.loader, service).filled():
                 yield as_advice(check_finding(service.name, path, Severity.ADVICE, text), is_hint=True)
 
     def _of_resources(self, config: ResolvedConfig) -> list[Finding]:
         svcname = config.svcname
-        service = self._loader.service(svcname)
+        service = self.loader.service(svcname)
         try:
-            findings = list(_ServiceChecker(self._loader, service, config, self._occasion).findings())
+            findings = list(_ServiceChecker(self.loader, service, config, self._occasion).findings())
         except DRIVER_ERRORS as error:  # a broken driver must not hide the other services
             cause = f"{config.file.path}: its drivers fail: {format_fault(error)}"
             return [check_finding(svcname, "drivers", Severity.ERROR, cause)]
         findings += self._of_agents_tools(service)
         findings += self._of_jobs(config, service)
         findings += self._of_mount_points(service)
-        findings += _unapplied_changes(self._loader, svcname)
-        if self._choice.active is None:
-            for rid, finding in (*parted_stack_findings(self._loader, service), *layout_findings(service)):
+        findings += _unapplied_changes(self.loader, svcname)
+        agent = self._choice.active
+        if agent is None:
+            for rid, finding in (*parted_stack_findings(self.loader, service), *layout_findings(service)):
                 findings.append(_located(config, rid, finding))
-        else:
-            agent = self._choice.active
-            for rid, finding in limit_findings(agent, service):
-                located = _located(config, rid, finding)
-                findings.append(
-                    as_advice(located, is_hint=True) if finding.severity is Severity.ADVICE else located
-                )
-        if self._choice.active is not None and self._occasion.wants_dangers:
+            return findings
+        for rid, finding in limit_findings(agent, service):
+            findings.append(_hint_if_advice(_located(config, rid, finding)))
+        if self._occasion.wants_dangers:
             findings += _undeclared_work(svcname, ExternalUse.of_service(service))
         return findings
 
@@ -291,11 +276,12 @@ class _ServiceChecker:
     """The checks of one service that has a file, whichever agent runs it."""
 
     def __init__(self, loader: Loader, service: Service, config: ResolvedConfig, occasion: Occasion) -> None:
-        self._loader = loader
+        self.loader = loader
         self._service = service
         self._config = config
         self._occasion = occasion
         self._prerequisites = Prerequisites(loader, service)
+        self._located = partial(_located, config)
 
     def findings(self) -> Iterator[Finding]:
         for member in self._service.enabled:
@@ -305,40 +291,38 @@ class _ServiceChecker:
         for keyword in DEFAULT_KEYWORDS:
             value = self._service.defaults[keyword.name]
             if value != keyword.default:
-                for finding in self._prerequisites.presence.findings(
-                    named_in(keyword, value), self._occasion
-                ):
-                    yield _located(self._config, DEFAULT, finding)
+                yield from self._of_value(DEFAULT, keyword, value)
         for useless in useless_sections(self._config):
-            finding = DriverFinding(useless.problem, keyword=useless.keyword)
-            yield _located(self._config, useless.section, finding)
-        for section in left_out_sections(self._loader.root, self._config):
+            yield self._located(useless.section, DriverFinding(useless.problem, keyword=useless.keyword))
+        for section in left_out_sections(self.loader.root, self._config):
             cause = "this disk counts as shared, and no trial has decided how to protect it"
             fix = f"hbmgr protect {self._service.name}"
-            yield _located(
-                self._config, section, DriverFinding(cause, fix, Severity.WARNING, is_advisory=True)
-            )
+            yield self._located(section, DriverFinding(cause, fix, Severity.WARNING, is_advisory=True))
         for notice in password_notices(self._config.file):
             finding = DriverFinding(notice.what, severity=Severity.WARNING, is_advisory=True)
-            located = _located(self._config, notice.where, finding)
+            located = self._located(notice.where, finding)
             yield located.with_facts(place=f"{self._config.file.path}:{notice.line}")
         if self._occasion is Occasion.CHECK:
             yield from self._check_results()
-            for notice in permission_notices(self._service, self._config.file):
+            for notice in permission_notices(self._service):
                 yield check_finding(self._service.name, "permissions", Severity.ADVICE, str(notice))
             for notice in tag_notices(self._config):
                 yield check_finding(self._service.name, notice.where, Severity.ADVICE, str(notice))
         else:  # `hbmgr check` examines these commands with the other fencing devices
             yield from self._of_fence_commands()
 
+    def _of_value(self, section: str, keyword: Keyword, value: object) -> Iterator[Finding]:
+        for finding in self._prerequisites.presence.findings(named_in(keyword, value), self._occasion):
+            yield self._located(section, finding)
+
     def _of_member(self, member: ServiceResource) -> Iterator[Finding]:
-        member.resource.is_started_here = is_started(self._loader.root, self._service.name)
+        member.resource.is_started_here = is_started(self.loader.root, self._service.name)
         findings = self._prerequisites.findings(member, self._occasion)
         for finding in (*findings, *self._unit_needs(member), *self._unwatched_dangers(member)):
-            located = _located(self._config, member.rid, finding)
+            located = self._located(member.rid, finding)
             if finding.severity is Severity.DANGER and member.standby:
                 continue
-            if finding.kind is FindingKind.WAS_FULL and mounting_node(self._loader.root, self._service.name):
+            if finding.kind is FindingKind.WAS_FULL and mounting_node(self.loader.root, self._service.name):
                 continue  # somebody has followed its advice
             if member.optional and located.prevents:
                 yield as_advice(located)  # the file says that it may fail
@@ -354,23 +338,21 @@ class _ServiceChecker:
         versions = []
         for node in service.nodes:
             with contextlib.suppress(HbError):  # that node reports its own errors
-                versions.append(self._loader.for_node(node).service(service.name))
+                versions.append(self.loader.for_node(node).service(service.name))
         for member in disabled:
             own_count = len(_needed_rids(service, member.group))
             for version in versions:
                 rids = _needed_rids(version, member.group)
                 if member.rid in rids and len(rids) > own_count:
                     cause = f"{version.node} runs the service with this resource, and this node without it"
-                    yield _located(
-                        self._config, member.rid, DriverFinding(cause, "", Severity.UNKNOWN, "disable")
-                    )
+                    yield self._located(member.rid, DriverFinding(cause, "", Severity.UNKNOWN, "disable"))
                     break
 
     def _unwatched_dangers(self, member: ServiceResource) -> Iterator[DriverFinding]:
         """Yield the dangers that no status asks for: beside an installed agent, and of an idle script."""
         resource = member.resource
         is_idle_script = member.group == "app" and not (resource.tells_elsewhere or resource.is_started_here)
-        is_unwatched = is_idle_script or isinstance(self._loader, InstalledLoader)
+        is_unwatched = is_idle_script or isinstance(self.loader, InstalledLoader)
         if not is_unwatched or member.standby or self._occasion.wants_dangers:
             return
         for finding in member.resource.findings(Occasion.STATUS):
@@ -381,7 +363,7 @@ class _ServiceChecker:
         facts = []
         with contextlib.suppress(HbError):  # the driver reports that systemd does not answer
             for unit in units_of(member.resource.holds()):
-                facts += list(unit_prerequisites(unit, self._loader.unit_graph.settings_of(unit)))
+                facts += list(unit_prerequisites(unit, self.loader.unit_graph.settings_of(unit)))
         for fact in facts:
             if probe(fact) or self._prerequisites.provided.covers(Names(fact.kind), fact.name):
                 continue
@@ -402,24 +384,25 @@ class _ServiceChecker:
                 continue
             argv = keyword.convert(self._config.value(section, keyword) or "")
             if argv in self._service.fences:
-                for finding in self._prerequisites.presence.findings(named_in(keyword, argv), self._occasion):
-                    yield _located(self._config, section, finding)
+                yield from self._of_value(section, keyword, argv)
 
     def _of_check_lines(self) -> Iterator[Finding]:
         for check in filter(finds_own_shell, self._service.checks):
             cause = f"pgrep -f in {check.rid} always finds the shell of this line: write '[n]ame' for name"
             finding = DriverFinding(cause, "", Severity.WARNING, "check", is_advisory=True)
-            yield _located(self._config, check.rid, finding)
+            yield self._located(check.rid, finding)
 
     def _check_results(self) -> Iterator[Finding]:
-        for check in run_checks(self._service.checks, self._loader.root.log, self._service.name):
+        for check in run_checks(self._service.checks, self.loader.root.log, self._service.name):
             severity = Severity.ERROR if check.status is Status.UNKNOWN else Severity.ADVICE
             cause = printable(f"{CHECK_RESULTS[check.status]} here ({check.detail})", CAUSE_CHARS_MAX)
             kind = FindingKind.PASSED if check.is_up else None
-            located = _located(
-                self._config, check.rid, DriverFinding(cause, "", severity, "check", kind=kind)
-            )
+            located = self._located(check.rid, DriverFinding(cause, "", severity, "check", kind=kind))
             yield as_advice(located, is_hint=True) if check.is_down else located
+
+
+def _hint_if_advice(finding: Finding) -> Finding:
+    return as_advice(finding, is_hint=True) if finding.severity is Severity.ADVICE else finding
 
 
 def _needed_rids(service: Service, group: str) -> list[str]:
@@ -462,9 +445,7 @@ def _section_of(config: ResolvedConfig, rid: str) -> str:
 
 def _place(config: ResolvedConfig, rid: str, keyword: str) -> str:
     """Return `FILE:LINE` of a keyword, or else of its section."""
-    section = _section_of(config, rid)
-    entry = config.file.lookup(section, keyword, config.scopes) if keyword else None
-    line = config.file.section_lines.get(section, 0) if entry is None else entry.line
+    line = config.locate(_section_of(config, rid), keyword).line
     return f"{config.file.path}:{line}" if line else config.file.path
 
 

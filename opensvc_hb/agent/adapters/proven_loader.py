@@ -4,14 +4,12 @@ Otherwise a tool that deploys one typing error to all nodes would prevent each t
 actions use this loader; a command shows the error.
 """
 
-from collections.abc import Callable
 from pathlib import Path
 
 from opensvc_hb.agent.adapters.declaration import is_hb_disabled, read_declaration
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import KEYS
 from opensvc_hb.agent.service.loader import Loader
-from opensvc_hb.agent.support.daemon_link import Send
 from opensvc_hb.agent.support.saved_config import has_same_content
 from opensvc_hb.errors import HbError
 from opensvc_hb.node import proven_files
@@ -20,12 +18,6 @@ from opensvc_hb.parsing.ini import read
 
 class ProvenLoader(Loader):
     """Reads the proven copy of each file whose errors would prevent a start."""
-
-    def for_node(self, node: str) -> Loader:
-        return ProvenLoader(self.root, node)
-
-    def _new_loader(self, send: Send | None, write: Callable[[str], None]) -> Loader:
-        return ProvenLoader(self.root, self.node, self.run, send, write)
 
     def _source_of(self, svcname: str) -> Path:
         path = self.path_of(svcname)

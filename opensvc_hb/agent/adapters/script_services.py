@@ -12,13 +12,12 @@ import functools
 from collections.abc import Callable, Mapping
 
 from opensvc_hb.agent.actions import safety_net
-from opensvc_hb.agent.adapters.check_script import RunScript, call_script, run_check
+from opensvc_hb.agent.adapters.check_script import call_script, run_check
 from opensvc_hb.agent.config.script_lines import find_script_service
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.service.foreign_holdings import ExternalUse
 from opensvc_hb.agent.support.lock import LOCK_WAIT_S, LockHeldError, service_lock
 from opensvc_hb.agent.support.log import ServiceLog
-from opensvc_hb.agent.support.run_script import run_script
 from opensvc_hb.agent.support.tagging import tagged
 from opensvc_hb.errors import ActionError
 from opensvc_hb.linux.clock import boottime
@@ -59,11 +58,10 @@ def script_belongings(root: Root, script: str) -> ManagedParts:
 class ScriptService:
     """One service that scripts alone drive."""
 
-    def __init__(self, root: Root, line: ServiceLine, log: ServiceLog, run: RunScript = run_script) -> None:
+    def __init__(self, root: Root, line: ServiceLine, log: ServiceLog) -> None:
         self._root = root
         self._line = line
         self._log = log
-        self._runner = run
         self.belongings = script_belongings(root, line.script)
 
     def act(
@@ -104,7 +102,7 @@ class ScriptService:
         if check_script not in NO_OP_CHECKS:
             if not may_begin():
                 return 1
-            exit_code = run_check(check_script, self._line.name, self._root, self._log, self._runner)
+            exit_code = run_check(check_script, self._line.name, self._root, self._log)
             if exit_code != 0:
                 return exit_code
         if not may_begin():
@@ -140,7 +138,7 @@ class ScriptService:
         return 0
 
     def _call_script(self, verb: str) -> int:
-        result = call_script(self._line.script, verb, self._line.name, self._root, self._log, self._runner)
+        result = call_script(self._line.script, verb, self._line.name, self._root, self._log)
         for message in result.errors:
             self._log.error(message)
         return result.status

@@ -8,6 +8,7 @@ was asked for is refused. Pure. Called by `service/change`.
 import re
 from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import chain
 
 from opensvc_hb.agent.config.sections import KEYS
 from opensvc_hb.errors import HbError
@@ -151,12 +152,8 @@ def _lines_outside(lines: Sequence[_FileLine], sections: Sequence[str]) -> list[
 
 
 def _has_content_before_header(lines: Sequence[_FileLine]) -> bool:
-    for line in lines:
-        if line.is_header:
-            return False
-        if line.is_content:
-            return True
-    return False
+    next_content = next((line for line in lines if line.is_content), None)
+    return next_content is not None and not next_content.is_header
 
 
 def _split_lines(file_text: str) -> list[_FileLine]:
@@ -174,12 +171,8 @@ def _format_value(value: str, newline: str) -> str:
 
 
 def _values(file: Configuration) -> Values:
-    sections = file.sections
-    values = {}
-    for name in sections:
-        for key, conf_entry in sections[name].items():
-            values[name, key] = conf_entry.value
-    return values
+    entries = chain.from_iterable(map(file.entries, file.sections))
+    return {(entry.section, entry.key): entry.value for entry in entries}
 
 
 def _verify_edit(
@@ -188,10 +181,8 @@ def _verify_edit(
     """Return the new text; raises UnwritableError if it does not contain the requested change."""
     old_values = _values(parse(before, "", KEYS))
     expected = {address: value for address, value in old_values.items() if address not in gone}
-    stripped = {}
     for address, text in changes.items():
-        stripped[address] = "\n".join(line.strip() for line in text.split("\n"))
-    expected.update(stripped)
+        expected[address] = "\n".join(line.strip() for line in text.split("\n"))
     try:
         actual_values = _values(parse(new_text, "", KEYS))
     except HbError:

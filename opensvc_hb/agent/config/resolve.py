@@ -10,6 +10,7 @@ which braces have meanings of their own. A variable of the process's environment
 import functools
 import re
 from collections.abc import Sequence
+from typing import NamedTuple
 
 from opensvc_hb.agent.config.keywords import PROSE, Keyword, node_list, value_kind_of
 from opensvc_hb.errors import ConfigurationError
@@ -47,6 +48,20 @@ class _NamedReferenceError(UnresolvedError):
 
 class TooManyReferencesError(ValueError):
     """There are so many nested references that the file would take minutes to read."""
+
+
+class Location(NamedTuple):
+    """The place of a value in a file; `where` has its section, and its key as it is written."""
+
+    path: str
+    line: int
+    where: str
+
+    def __str__(self) -> str:
+        return f"{self.path}:{self.line}: {self.where}"
+
+    def error(self, problem: str) -> ConfigurationError:
+        return ConfigurationError(self.path, self.line, self.where, problem)
 
 
 class ResolvedConfig:
@@ -130,6 +145,16 @@ class ResolvedConfig:
         names = (keyword.name, *keyword.aliases)
         entries = [entry for entry in (self.file.lookup(section, name, scopes) for name in names) if entry]
         return min(entries, key=lambda entry: entry.section != section, default=None)
+
+    def locate(self, section: str, keyword: str) -> Location:
+        """Return the line of a keyword that holds on this node, or else the header of its section."""
+        entry = self.file.lookup(section, keyword, self.scopes)
+        if entry is None:
+            return Location(self.file.path, self.file.section_lines.get(section, 0), f"{section}.{keyword}")
+        return self.location_of(entry)
+
+    def location_of(self, entry: Entry) -> Location:
+        return Location(self.file.path, entry.line, f"{entry.section}.{entry.key}")
 
     def text(self, entry: Entry, keyword: Keyword) -> Parsed:
         """Resolve an entry on this node; raises ValueError, or UnresolvedError for a bad reference."""

@@ -10,6 +10,7 @@ import re
 import time
 from collections.abc import Mapping, Sequence
 from functools import partial
+from itertools import chain
 from typing import Any, NamedTuple
 
 from opensvc_hb.agent.config.keywords import Keyword, Names
@@ -61,17 +62,12 @@ def held_back(schedule: Schedule, now_s: float, last_s: float | None) -> str:
     local_time = time.localtime(now_s)
     open_windows = [window for window in schedule if _in_periods(window.periods, local_time)]
     if not open_windows:
-        periods: list[tuple[str, str]] = []
-        for window in schedule:
-            periods += window.periods
+        periods = list(chain.from_iterable(window.periods for window in schedule))
         return f"skip sync: not in allowed period ({_format_periods(periods)})"
     today = local_time.tm_wday
     todays_windows = [window for window in open_windows if not window.days or today in window.days]
     if not todays_windows:
-        open_days: set[int] = set()
-        for window in open_windows:
-            open_days.update(window.days)
-        allowed_days = sorted(open_days)
+        allowed_days = sorted(set(chain.from_iterable(window.days for window in open_windows)))
         return f"skip sync: not in allowed days ({[DAY_NAMES[day] for day in allowed_days]})"
     interval_min = min(window.interval_min for window in todays_windows)
     if last_s is not None and 0 <= now_s - last_s < interval_min * 60:
@@ -187,10 +183,7 @@ def schedule(text: str) -> Schedule:
     window_texts = _json_list(text, f"'{text}' is no JSON list") if text.strip().startswith("[") else [text]
     if not window_texts or not all(isinstance(entry, str) and entry.strip() for entry in window_texts):
         raise ValueError("a schedule is HH:MM-HH:MM@MINUTES DAYS, or a JSON list of such texts")
-    windows: list[Window] = []
-    for entry in window_texts:
-        windows += _parse_windows(entry)
-    return tuple(windows)
+    return tuple(chain.from_iterable(map(_parse_windows, window_texts)))
 
 
 _minutes_key = partial(Keyword, convert=minutes, kind=Kind.NUMBER)

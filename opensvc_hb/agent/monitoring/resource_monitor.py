@@ -16,7 +16,7 @@ from opensvc_hb.agent.config.sections import is_stated, read_setting
 from opensvc_hb.agent.drivers import group_of
 from opensvc_hb.agent.monitoring.failing_checks import failed_containers, start_limit_s
 from opensvc_hb.agent.monitoring.hung_resources import resource_processes
-from opensvc_hb.agent.resource import ActionError, Cause, CommandResult, Status
+from opensvc_hb.agent.resource import ActionError, Cause, Status
 from opensvc_hb.agent.service.foreign_resource import ForeignResource
 from opensvc_hb.agent.service.holdings import managed_parts_of
 from opensvc_hb.agent.service.loader import Loader
@@ -217,14 +217,15 @@ def ready_within_s(member: ServiceResource) -> float:
     return wait_limit_s if wait_limit_s < member.ready_limit_s else min(wait_limit_s, start_limit_s(member))
 
 
-def pre_monitor(argv: Sequence[str], log: ServiceLog, svcname: str, run: Callable[..., CommandResult]) -> int:
+def pre_monitor(loader: Loader, service: Service) -> int:
     """Run `pre_monitor_action`; a failure is logged and otherwise ignored."""
+    argv = service.defaults["pre_monitor_action"]
     if not argv:
         return 0
+    log = loader.log(service.name)
     log.info(" ".join(argv))
-    environment = {"OPENSVC_SVCNAME": svcname}
     try:
-        command_result = run(argv, timeout_s=PRE_MONITOR_LIMIT_S, environment=environment)
+        command_result = loader.run(argv, PRE_MONITOR_LIMIT_S, {"OPENSVC_SVCNAME": service.name})
     except ActionError as error:
         log.error(str(error))
         return 1

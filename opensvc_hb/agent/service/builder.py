@@ -117,9 +117,7 @@ class ServiceBuilder:
                     subsets.add(subset_name(section))
                 continue
             if section.partition("#")[0] == sections.STONITH:
-                fence_command = self._fence_command(section)
-                if fence_command:
-                    fence_commands.append(fence_command)
+                fence_commands.append(self._fence_command(section))
                 continue
             member = self._build_resource(section)
             if member is not None:
@@ -144,7 +142,7 @@ class ServiceBuilder:
             defaults=default_values,
             config=self.config,
             notices=tuple(self.notices),
-            fences=tuple(fence_commands),
+            fences=tuple(filter(None, fence_commands)),
             checks=tuple(filter(None, checks.values())),
         )
 
@@ -297,9 +295,7 @@ class ServiceBuilder:
 
     def _reserves(self, section: str) -> bool:
         """Tell whether a section's disks are reserved: by its `scsireserv`, or else by their trial."""
-        if self._value_of(section, RESERVATION_KEYWORDS[0]):
-            return True
-        return section in self.read_passed()
+        return bool(self._value_of(section, RESERVATION_KEYWORDS[0])) or section in self.read_passed()
 
     def _is_disabled(self, key_values: Mapping[str, Any]) -> bool:
         """Tell whether a resource is disabled here; no section can override `disable` of [DEFAULT]."""
@@ -441,9 +437,7 @@ class ServiceBuilder:
         self.errors.setdefault(str(error), error)
 
     def _add_notice(self, entry: Entry, problem_text: str) -> None:
-        self.notices.append(
-            ConfigurationError(self.file.path, entry.line, f"{entry.section}.{entry.key}", problem_text)
-        )
+        self.notices.append(self.config.location_of(entry).error(problem_text))
 
 
 def _sets_in_subsets(members: list[ServiceResource], subsets: set[str]) -> frozenset[str]:

@@ -28,7 +28,7 @@ from opensvc_hb.agent.support.lock import service_lock
 from opensvc_hb.errors import ConfigurationError, ConfigurationErrors, HbError
 from opensvc_hb.node.atomic_file import replace_file
 from opensvc_hb.node.paths import Root
-from opensvc_hb.parsing.ini import Configuration, parse, section_name
+from opensvc_hb.parsing.ini import parse, section_name
 from opensvc_hb.parsing.text_file import check_size, encode, read
 
 LOCK_WAIT_S = 10.0  # how long to wait for a concurrent edit of the same file
@@ -154,15 +154,15 @@ def require_valid_config(loader: Loader, svcname: str, path: Path, new_text: str
         config = ResolvedConfig(parse(new_text, str(path), KEYS), svcname, loader.node, loader.cluster_nodes)
         errors = list(relation_errors(ServiceIndex(loader), config))
         if service is not None:
-            errors += _new_limit_errors(loader, config.file, service)
+            errors += _new_limit_errors(loader, service)
     if errors:
         raise RefusedTextError(path, errors)
 
 
-def _new_limit_errors(loader: Loader, new_file: Configuration, service: Service) -> list[ConfigurationError]:
+def _new_limit_errors(loader: Loader, service: Service) -> list[ConfigurationError]:
     """Return the limits that a change exceeds; a file that has exceeded one before may still be changed."""
-    errors = list(limit_errors(new_file, service, loader.cluster_nodes))
-    if not errors or not Path(new_file.path).exists():
+    errors = list(limit_errors(service))
+    if not errors or not Path(service.path).exists():
         return errors
     old_errors, _ = loader.validate(service.name)
     old_problems = {error.what for error in old_errors}

@@ -44,7 +44,7 @@ def stray_apps(members: Sequence[ServiceResource], was_killed: bool = False) -> 
     if not has_storage(members):
         return tuple(filter(is_running, workloads)) if was_killed else ()
     running_apps = tuple(resource for resource in workloads if is_running(resource))
-    if running_apps and all(_is_up(resource) for resource in members if _is_storage(resource)):
+    if running_apps and all(_has_status(member, Status.UP) for member in filter(_is_storage, members)):
         return ()  # not strays: an operator has started the storage and the applications by hand
     mark_resources_idle(workloads)
     return running_apps
@@ -156,12 +156,7 @@ def _mounts(member: ServiceResource) -> bool:
 
 def _is_failed_mount(member: ServiceResource) -> bool:
     mount_points = _real_mount_points((member,))
-    try:
-        return bool(mount_points) and not unmounted(mount_points) and member.resource.status() is Status.DOWN
-    except DRIVER_ERRORS:  # the start asks for this status again, and fails before it unmounts
-        return False
-    finally:
-        member.resource.messages.clear()
+    return bool(mount_points) and not unmounted(mount_points) and _has_status(member, Status.DOWN)
 
 
 def _may_run(member: ServiceResource) -> bool:
@@ -231,10 +226,10 @@ def is_running(member: ServiceResource) -> bool:
         member.resource.is_elsewhere = False
 
 
-def _is_up(member: ServiceResource) -> bool:
+def _has_status(member: ServiceResource, status: Status) -> bool:
     try:
-        return member.resource.status() is Status.UP
-    except DRIVER_ERRORS:  # a driver may raise anything
+        return member.resource.status() is status
+    except DRIVER_ERRORS:  # a start asks for this status again, and fails before it changes the resource
         return False
     finally:
         member.resource.messages.clear()

@@ -4,19 +4,20 @@ A resource remembers what it has seen. So the kept service is only a pattern, wh
 anything, and each caller gets new ones. Runs in: a worker of the runner.
 """
 
-from collections.abc import Callable, Hashable
+from collections.abc import Callable, Hashable, Mapping
 from pathlib import Path
+from typing import Any
 
 from opensvc_hb.agent.config.late_writes import passed_sections
 from opensvc_hb.agent.drivers import is_builtin
-from opensvc_hb.agent.resource import Resource, ResourceContext
+from opensvc_hb.agent.resource import Resource
 from opensvc_hb.agent.service.model import Service
 from opensvc_hb.linux.kernel_files import bytes_of, file_stamp
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.tried_disks import read_outcome
 
-# Completes a pattern's context for the new resources of its service, which the list is about to get.
-ContextRenewal = Callable[[list[Resource]], Callable[[ResourceContext], ResourceContext]]
+# Returns the fields of a context that belong to the new resources, which the list is about to get.
+ContextRenewal = Callable[[list[Resource]], Mapping[str, Any]]
 
 
 class KeptServices:
@@ -60,7 +61,7 @@ class KeptServices:
 
 def _with_new_resources(pattern: Service, renewal: ContextRenewal) -> Service:
     enabled: list[Resource] = []
-    renew_context = renewal(enabled)
+    context_fields = renewal(enabled)
     new_resources: dict[str, Resource] = {}
     # A reservation's option names the resource that it protects, so it comes last.
     for member in sorted(pattern.members, key=lambda member: "protects" in member.resource.options):
@@ -68,7 +69,7 @@ def _with_new_resources(pattern: Service, renewal: ContextRenewal) -> Service:
         options = dict(old.options)
         if "protects" in options:
             options["protects"] = new_resources[options["protects"].rid]
-        new = new_resources[old.rid] = type(old)(old.rid, options, renew_context(old.context))
+        new = new_resources[old.rid] = type(old)(old.rid, options, old.context._replace(**context_fields))
         # The builder has set flags and limits.
         vars(new).update(
             (name, value) for name, value in vars(old).items() if isinstance(value, (bool, float))

@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from functools import partial
+from copy import copy
+from functools import cached_property, partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple, Self, TypeVar
 
 from opensvc_hb.agent import run_tool
 from opensvc_hb.agent.config.late_writes import passed_sections
@@ -73,21 +74,25 @@ class Loader:
 
     def for_node(self, node: str) -> Loader:
         """Return a loader that reads this node's files as another node would."""
-        return Loader(self.root, node)
-
-    def with_sender(self, send_request: Send | None) -> Loader:
-        return self._copy_with(send_request, self.write_log, self._cache)
-
-    def logging_to(self, write_log: Callable[[str], None]) -> Loader:
-        return self._copy_with(self.send, write_log, self._cache)
-
-    def _copy_with(self, send: Send | None, write: Callable[[str], None], cache: dict[str, Any]) -> Loader:
-        loader = self._new_loader(send, write)
-        loader._cache = cache
+        loader = self._without("kept", "units")
+        loader.node = node
         return loader
 
-    def _new_loader(self, send: Send | None, write: Callable[[str], None]) -> Loader:
-        return Loader(self.root, self.node, self.run, send, write)
+    def with_sender(self, send_request: Send | None) -> Self:
+        loader = copy(self)
+        loader.send = send_request
+        return loader
+
+    def logging_to(self, write_log: Callable[[str], None]) -> Self:
+        loader = copy(self)
+        loader.write_log = write_log
+        return loader
+
+    def _without(self, *names: str) -> Self:
+        """Return a loader with a cache of its own, which lacks these values."""
+        loader = copy(self)
+        loader._cache = {name: value for name, value in self._cache.items() if name not in names}
+        return loader
 
     def _get_cached(self, name: str, make_value: Callable[[], T]) -> T:
         """Create a value at first use, and cache it for this loader and those derived from it."""
@@ -100,20 +105,20 @@ class Loader:
     def finder(self) -> DriverFinder:
         return self._get_cached("finder", lambda: DriverFinder(self.root.etc / "drivers"))
 
-    def renewed(self) -> Loader:
-        """Return a loader that shares the drivers, but rereads node.conf, `nodes` and the units."""
-        cache = {
-            name: value for name, value in self._cache.items() if name not in ("node", "cluster", "units")
-        }
-        return self._copy_with(self.send, self.write_log, cache)
+    def renewed(self) -> Self:
+        """Return a loader that shares the drivers, but reads and asks for all else again."""
+        return self._without("node", "cluster", "units", "answers")
 
-    def keeping_services(self) -> Loader:
+    def keeping_services(self) -> Self:
         """Return a loader that builds a service only if it has changed."""
-        return self._copy_with(self.send, self.write_log, {**self._cache, "kept": KeptServices(self.root)})
+        loader = self._without("kept")
+        loader._cache["kept"] = KeptServices(self.root)
+        return loader
 
-    def with_units(self, graph: UnitGraph | None) -> Loader:
-        """Return a loader whose services all use this graph."""
-        return self._copy_with(self.send, self.write_log, {**self._cache, "units": graph})
+    def with_units(self, graph: UnitGraph | None) -> Self:
+        loader = self._without("units")
+        loader._cache["units"] = graph
+        return loader
 
     def read_units(self, units: Iterable[str]) -> None:
         """Ask systemd once for these units, and let all services of this loader use that answer."""
@@ -226,22 +231,12 @@ class Loader:
         if kept is None:
             return build()
         settings = (self.write_log, self.node_configuration, self.cluster_nodes)
-        return kept.get(
-            (path, cluster, force), path, settings, build, partial(self._context_renewal, svcname)
-        )
-
-    def _context_renewal(
-        self, svcname: str, resources: list[Resource]
-    ) -> Callable[[ResourceContext], ResourceContext]:
-        shared = self._shared_context(svcname, resources)
-        return lambda context: context._replace(**shared)
+        return kept.get((path, cluster, force), path, settings, build, partial(self._shared_context, svcname))
 
     def _shared_context(self, svcname: str, resources: list[Resource]) -> dict[str, Any]:
         """Return the fields of a context that belong to one use of a service."""
         return {
-            "service_resources": lambda: tuple(
-                resources
-            ),  # one object for all resources: drivers cache by it
+            "service_resources": lambda: tuple(resources),  # one object for all: drivers cache by it
             "environment": _ScriptVariables(svcname, resources),
             "ask_daemon": self.ask_daemon,
             "unit_graph": self._cache.get("units"),
@@ -269,10 +264,10 @@ class Loader:
         from opensvc_hb.agent.service.limits import limit_errors
         from opensvc_hb.agent.service.writable_programs import password_notices, permission_notices
 
-        file = self.file(svcname)
-        errors = [*result.errors, *limit_errors(file, result.service, self.cluster_nodes)]
-        notices = [*result.notices, *tag_notices(result.service.config)]
-        return errors, [*notices, *password_notices(file), *permission_notices(result.service, file)]
+        config = result.service.config
+        notices = [*result.notices, *tag_notices(config), *password_notices(config.file)]
+        notices += permission_notices(result.service)
+        return [*result.errors, *limit_errors(result.service)], notices
 
     def check_file(self, svcname: str, file: Configuration | None = None) -> ValidationResult:
         """Validate a service's file for each of its nodes, and keep the service; `file` saves a read."""
@@ -297,7 +292,7 @@ class Loader:
             return ValidationResult([ConfigurationError(str(path), 0, "", problem_text)], [])
 
     def _validate(self, svcname: str, file: Configuration) -> ValidationResult:
-        from opensvc_hb.agent.service.resource_conflicts import conflict_errors, lint_notes, node_list_errors
+        from opensvc_hb.agent.service.resource_conflicts import conflict_errors, lint_notes, unknown_nodes
 
         services: list[Service] = []
         errors: dict[str, ConfigurationError] = {}
@@ -308,7 +303,7 @@ class Loader:
         for node in (*config.nodes, *config.drpnodes) or (self.node,):
             builder = self._make_builder(svcname, file, node, cluster=False, force=False)
             service = builder.assemble()
-            for error in (*builder.errors.values(), *builder.unknown, *conflict_errors(file, service)):
+            for error in (*builder.errors.values(), *builder.unknown, *conflict_errors(service)):
                 errors[str(error)] = error
                 nodes_by_error.setdefault(str(error), []).append(node)
             if not builder.errors:
@@ -323,9 +318,10 @@ class Loader:
             line = file.section_lines.get("DEFAULT", 1)
             error = ConfigurationError(file.path, line, "DEFAULT.nodes", "must be set")
             errors[str(error)] = error
-        errors.update((str(error), error) for error in node_list_errors(file, services, self.cluster_nodes))
         if services:
-            notices.update((str(notice), notice) for notice in lint_notes(file, services, self.cluster_nodes))
+            reports = errors if any(service.of_group("hb") for service in services) else notices
+            reports.update((str(report), report) for report in unknown_nodes(config))
+            notices.update((str(notice), notice) for notice in lint_notes(services))
         line_errors = sorted(errors.values(), key=lambda error: error.line)
         local = next((service for service in services if service.node == self.node), None)
         prkey_error = self.node_configuration.key_error
@@ -366,10 +362,9 @@ class Loader:
                 lost_copy_problem=lambda rid: lost_copy_problem(builder.config, rid),
             )
 
-        env = self.node_configuration.environment
-        nodes = self.cluster_nodes
+        environment = self.node_configuration.environment
         builder = self.builder_class(
-            svcname, config_file, node, self.finder, make_context, is_conf, env, nodes
+            svcname, config_file, node, self.finder, make_context, is_conf, environment, self.cluster_nodes
         )
         builder.read_trial = lambda: read_outcome(self.root, svcname)
         builder.read_passed = lambda: passed_sections(self.root, builder.config)
@@ -392,21 +387,19 @@ class _ScriptVariables(Mapping[str, str]):
     def __init__(self, svcname: str, resources: list[Resource]) -> None:
         self._svcname = svcname
         self._resources = resources
-        self._variables: dict[str, str] | None = None
 
-    @property
-    def _environment_vars(self) -> dict[str, str]:
-        if self._variables is None:
-            self._variables = {"OPENSVC_SVCNAME": self._svcname}
-            for resource in self._resources:
-                self._variables.update(resource.script_environment())
-        return self._variables
+    @cached_property
+    def _variables(self) -> dict[str, str]:
+        variables = {"OPENSVC_SVCNAME": self._svcname}
+        for resource in self._resources:
+            variables.update(resource.script_environment())
+        return variables
 
     def __getitem__(self, name: str) -> str:
-        return self._environment_vars[name]
+        return self._variables[name]
 
     def __iter__(self) -> Iterator[str]:
-        return iter(self._environment_vars)
+        return iter(self._variables)
 
     def __len__(self) -> int:
-        return len(self._environment_vars)
+        return len(self._variables)

@@ -14,6 +14,7 @@ import shlex
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from fnmatch import fnmatch
+from itertools import chain
 from pathlib import Path
 
 from opensvc_hb.agent.config.keywords import scoped
@@ -173,10 +174,8 @@ def covered_paths(root: Root, config: ResolvedConfig, holdings: Sequence[Holding
 
 def service_pids(root: Root, svcname: str, holdings: Sequence[Holding]) -> list[int]:
     """Return the processes of a service's units and start scripts."""
-    unit_pids = []
-    for unit in unit_groups.units_of(holdings):
-        for process in unit_groups.processes_of(unit):
-            unit_pids.append(process.pid)
+    processes = chain.from_iterable(map(unit_groups.processes_of, unit_groups.units_of(holdings)))
+    unit_pids = [process.pid for process in processes]
     return [*unit_pids, *_tagged_pids(str(root.run), int(boottime() / _PROCESS_CACHE_S)).get(svcname, ())]
 
 

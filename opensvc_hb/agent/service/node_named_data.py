@@ -13,13 +13,12 @@ import os
 import re
 import time
 from collections import deque
-from collections.abc import Collection, Iterable, Iterator, Sequence
-from fnmatch import fnmatch
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 from pathlib import Path
 
 from opensvc_hb.agent.config.resolve import ResolvedConfig
-from opensvc_hb.agent.service.local_data import excluded_paths, read_paths, service_pids
+from opensvc_hb.agent.service.local_data import excluded_paths, is_accepted, read_paths, service_pids
 from opensvc_hb.linux.process.table import age_s, read_pid
 from opensvc_hb.linux.tracking.data_paths import is_backup, is_below, may_be_data, written_files
 from opensvc_hb.linux.tracking.started_flag import flag_path
@@ -74,7 +73,7 @@ def named_data_findings(
 class NamedDataFinder:
     """Looks below the directories of one service; `accepted` has paths and patterns that do not count."""
 
-    def __init__(self, node: str, folders: Sequence[str], accepted: Collection[str]) -> None:
+    def __init__(self, node: str, folders: Sequence[str], accepted: Sequence[str]) -> None:
         short_name = re.escape(node.partition(".")[0])
         self._node_name = re.compile(rf"(?<![a-z\d]){short_name}(?![a-z\d])", re.IGNORECASE)
         self._folders = [os.path.realpath(folder) for folder in folders]
@@ -106,8 +105,7 @@ class NamedDataFinder:
         if name is None or not may_be_data(inner) or _HARMLESS.match(inner) or is_backup(inner):
             return ""
         path = folder + inner[: name.end()] + inner[name.end() :].partition("/")[0]
-        is_accepted = is_below(path, self._accepted) or any(fnmatch(path, word) for word in self._accepted)
-        return "" if is_accepted else path
+        return "" if is_accepted(path, self._accepted) else path
 
 
 def _files_below(top: str) -> Iterator[str]:
@@ -119,9 +117,7 @@ def _files_below(top: str) -> Iterator[str]:
                 count += 1
                 if entry.is_file(follow_symlinks=False):
                     yield entry.path
-                elif (
-                    entry.is_dir(follow_symlinks=False) and entry.name != ".hbmgr"
-                ):  # that is mounted elsewhere
+                elif entry.is_dir(follow_symlinks=False) and entry.name != ".hbmgr":  # mounted elsewhere
                     folders.append(entry.path)
 
 

@@ -7,7 +7,7 @@ Called by `adapters/preflight`.
 
 import contextlib
 import shlex
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from pathlib import Path
 
 from opensvc_hb.agent.resource import Severity
@@ -134,23 +134,12 @@ def _warning(cause: str, fix: str = "") -> DriverFinding:
 
 def _group_of(loader: Loader, svcname: str) -> set[str]:
     """Return the services that `hard_affinity` ties to a service in either direction, and that service."""
-    neighbours = _neighbours(loader)
-    group = set()
-    pending = [svcname]
-    while pending:
-        name = pending.pop()
-        if name not in group:
-            group.add(name)
-            pending += neighbours.get(name, ())
-    return group
-
-
-def _neighbours(loader: Loader) -> Mapping[str, list[str]]:
-    neighbours: dict[str, list[str]] = {}
-    for svcname in loader.svcnames():
+    ties = []
+    for name in loader.svcnames():
         with contextlib.suppress(HbError):  # an unreadable file states no relation
-            for kind, other, _ in read_relations(loader.read_config(svcname)):
-                if kind is RelationKind.WITH:
-                    neighbours.setdefault(svcname, []).append(other)
-                    neighbours.setdefault(other, []).append(svcname)
-    return neighbours
+            relations = read_relations(loader.read_config(name))
+            ties += [{name, other} for kind, other, _ in relations if kind is RelationKind.WITH]
+    group = {svcname}
+    while any(tie & group and tie - group for tie in ties):
+        group = group.union(*(tie for tie in ties if tie & group))
+    return group

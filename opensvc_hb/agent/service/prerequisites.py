@@ -12,6 +12,7 @@ import contextlib
 import functools
 import traceback
 from collections.abc import Iterator, Sequence
+from itertools import chain
 from typing import NamedTuple
 
 from opensvc_hb.agent.config.named import Named, named_in
@@ -102,17 +103,18 @@ class Prerequisites:
     @functools.cached_property
     def provided(self) -> Provided:
         """What the service and its leaders bring along."""
-        resources = []
-        for service in self._with_leaders:
-            for member in service.enabled:
-                resources.append(member.resource)
-        return provided_by(resources)
+        members = chain.from_iterable(service.enabled for service in self._with_leaders)
+        return provided_by([member.resource for member in members])
 
     def qualify(self, member: ServiceResource, finding: DriverFinding, name: str) -> DriverFinding:
         """Turn a fault into an unknown if the start may repair the object `name` before it is needed."""
         if finding.is_advisory or finding.severity is Severity.UNKNOWN:
             return finding
-        return qualified(finding, name, member, self._with_leaders, self.provided)
+        for step in _steps_before(member, finding.keyword, self._with_leaders):
+            if _may_provide(step, name, self.provided):
+                cause = f"unless {step.name} of {step.member.rid} changes that, {finding.cause}"
+                return finding._replace(cause=cause, severity=Severity.UNKNOWN)
+        return finding
 
     def findings(self, member: ServiceResource, occasion: Occasion) -> list[DriverFinding]:
         """Return each finding of a resource once; if its driver fails, the rest is unknown."""
@@ -134,40 +136,20 @@ class Prerequisites:
             unique.setdefault(finding._replace(is_sendable=False), finding)
         return list(unique.values())
 
-    def obstacle(self, member: ServiceResource) -> str:
-        """Return why the start of a resource would fail, as far as that is cheap to know; else ""."""
-        findings = self.findings(member, Occasion.STANDBY)
-        return next((finding.text for finding in findings if finding.severity is Severity.ERROR), "")
-
     def first_obstacle(self) -> str:
-        """Return the first obstacle of a resource that the service needs, after that resource's ID."""
+        """Return why a resource that the service needs would not start, as far as that is cheap to know."""
         for member in self._service.enabled:
             if member.optional or member.group in ("hb", "sync"):
                 continue
-            obstacle = self.obstacle(member)
-            if obstacle:
-                return f"{member.rid}: {obstacle}"
+            for finding in self.findings(member, Occasion.STANDBY):
+                if finding.severity is Severity.ERROR and finding.text:
+                    return f"{member.rid}: {finding.text}"
         return ""
 
 
 class _Step(NamedTuple):
     member: ServiceResource
     name: str  # one of `_STEPS`
-
-
-def qualified(
-    finding: DriverFinding,
-    name: str,  # the object that the finding is about; "" if a driver does not say so
-    member: ServiceResource,
-    services: Sequence[Service],  # the resource's service, and then those that start on its node before it
-    provided: Provided,
-) -> DriverFinding:
-    """Return a resource's finding; as unknown if an earlier step of the start may remove its cause."""
-    for step in _steps_before(member, finding.keyword, services):
-        if _may_provide(step, name, provided):
-            cause = f"unless {step.name} of {step.member.rid} changes that, {finding.cause}"
-            return finding._replace(cause=cause, severity=Severity.UNKNOWN)
-    return finding
 
 
 def _steps_before(member: ServiceResource, keyword: str, services: Sequence[Service]) -> Iterator[_Step]:

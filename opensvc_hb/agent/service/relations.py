@@ -20,17 +20,16 @@ from opensvc_hb.parsing.ini import DEFAULT
 def read_relations(config: ResolvedConfig) -> tuple[Relation, ...]:
     """Return the relations of a service's file on this node; raises ConfigurationError."""
     _, at_sign, namespace = config.svcname.partition("@")  # names in relations get this service's namespace
-    found = []
+    relations = []
     for kind in RelationKind:
         for word in read_setting(config, DEFAULT, kind.value):
             name, _, node = word.partition("@")
-            found.append(Relation(kind, name + at_sign + namespace, node.lower()))
-    relations = tuple(found)
+            relations.append(Relation(kind, name + at_sign + namespace, node.lower()))
     for kind, other_service, _ in relations:
         if kind is RelationKind.WITH and Relation(RelationKind.APART, other_service) in relations:
             problem_text = f"{other_service} is in hard_anti_affinity as well: remove one of them"
             raise ConfigurationError(config.file.path, 0, "DEFAULT.hard_affinity", problem_text)
-    return relations
+    return tuple(relations)
 
 
 class ServiceIndex:
@@ -92,8 +91,7 @@ def relation_errors(index: ServiceIndex, config: ResolvedConfig) -> Iterator[Con
     for finding in relation_findings(config):
         if finding.is_advisory and finding in _findings_on_disk(index.loader, svcname):
             continue  # the service works with this line, so only a new one is refused
-        line = _line_of(config, finding.keyword)
-        yield ConfigurationError(config.file.path, line, f"{DEFAULT}.{finding.keyword}", finding.cause)
+        yield _error(config, finding.keyword, finding.cause)
     for cycle in index.cycles_through(svcname, relations):
         yield ConfigurationError(config.file.path, 0, DEFAULT, CYCLE_ERROR.format(" -> ".join(cycle)))
 
@@ -129,10 +127,7 @@ def unknown_service_notices(index: ServiceIndex, config: ResolvedConfig) -> Iter
         similar = index.by_lower_case.get(other.lower())
         effect = "a takeover would wait for it" if kind in NEEDS else "it is ignored"
         advice = f"did you mean {similar}?" if similar else f"unless another node has it, {effect}"
-        text = f"this node has no service {other}: {advice}"
-        yield ConfigurationError(
-            config.file.path, _line_of(config, kind.value), f"{DEFAULT}.{kind.value}", text
-        )
+        yield _error(config, kind.value, f"this node has no service {other}: {advice}")
 
 
 def _heartbeat_names(loader: Loader) -> Iterator[str]:
@@ -144,9 +139,9 @@ def _heartbeat_names(loader: Loader) -> Iterator[str]:
             yield from (file.value(section, "name") or svcname for section in sections)
 
 
-def _line_of(config: ResolvedConfig, keyword: str) -> int:
+def _error(config: ResolvedConfig, keyword: str, problem: str) -> ConfigurationError:
     entry = config.entry(DEFAULT, KEYWORD_BY_NAME[keyword])
-    return 0 if entry is None else entry.line
+    return ConfigurationError(config.file.path, entry.line if entry else 0, f"{DEFAULT}.{keyword}", problem)
 
 
 def validate_with_relations(
@@ -155,15 +150,12 @@ def validate_with_relations(
     """Return a file's errors, also those of its relations and of useless sections, and all notices."""
     loader = index.loader
     errors, notices = loader.validate(svcname)
+    if errors:
+        return errors, notices
+    config = loader.read_config(svcname)
+    errors = list(relation_errors(index, config))
     if not errors:
-        errors = list(relation_errors(index, loader.read_config(svcname)))
-    if not errors:
-        config = loader.read_config(svcname)
         errors = [useless.as_error(config) for useless in useless_sections(config)]
-        for finding in relation_findings(config):
-            line = _line_of(config, finding.keyword)
-            notices.append(
-                ConfigurationError(config.file.path, line, f"{DEFAULT}.{finding.keyword}", finding.cause)
-            )
+        notices += (_error(config, finding.keyword, finding.cause) for finding in relation_findings(config))
         notices += unknown_service_notices(index, config)
     return errors, notices

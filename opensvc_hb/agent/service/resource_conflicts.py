@@ -9,10 +9,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Sequence
-from typing import NamedTuple
+from itertools import chain
 
 from opensvc_hb.agent.config.keywords import boolean
-from opensvc_hb.agent.config.resolve import scopes_of
+from opensvc_hb.agent.config.resolve import Location, ResolvedConfig
 from opensvc_hb.agent.config.sections import subset_name
 from opensvc_hb.agent.service.model import Service, ServiceResource, subset_names
 from opensvc_hb.errors import ConfigurationError
@@ -38,97 +38,45 @@ _UNIQUE_KEYWORDS = (
 )
 
 
-class _Location(NamedTuple):
-    """The location of a value: its line, and its key with the scope that applies on the node."""
-
-    line: int
-    where: str
-
-
-class Locator:
-    """Locates the values of one service, as resolved for one node, in its file."""
-
-    def __init__(self, file: Configuration, service: Service) -> None:
-        self.file = file
-        encapnodes = service.defaults.get("encapnodes") or ()
-        self.scopes = scopes_of(service.node, service.nodes, service.drpnodes, encapnodes)
-
-    def locate(self, section: str, keyword: str) -> _Location:
-        config_entry = self.file.lookup(section, keyword, self.scopes)
-        if config_entry is None:
-            return _Location(self.file.section_lines.get(section, 0), f"{section}.{keyword}")
-        return _Location(config_entry.line, f"{config_entry.section}.{config_entry.key}")
-
-    def describe(self, section: str, keyword: str) -> str:
-        location = self.locate(section, keyword)
-        return f"{self.file.path}:{location.line}: {location.where}"
-
-    def error(self, location: _Location, problem_text: str) -> ConfigurationError:
-        return ConfigurationError(self.file.path, location.line, location.where, problem_text)
+def conflict_errors(service: Service) -> Iterator[ConfigurationError]:
+    """Yield the contradictions in the file, on the node for which the service was built."""
+    mounts = _Mounts(service.enabled)
+    yield from _autostart_errors(service)
+    yield from _netmask_errors(service)
+    yield from _missing_containers(service)
+    yield from _duplicate_errors(service)
+    yield from _hidden_mount_errors(service, mounts)
+    yield from _files_on_later_mounts(service, mounts)
 
 
-def conflict_errors(config_file: Configuration, service: Service) -> list[ConfigurationError]:
-    """Return contradictions in the file, on the node for which the service was built."""
-    locator = Locator(config_file, service)
-    resources = service.enabled
-    mounts = _Mounts(resources)
-    return [
-        *_autostart_errors(locator, service),
-        *_netmask_errors(locator, resources),
-        *_missing_containers(locator, resources),
-        *_duplicate_errors(locator, resources),
-        *_hidden_mount_errors(locator, service, mounts),
-        *_files_on_later_mounts(locator, service, mounts),
-    ]
+def unknown_nodes(config: ResolvedConfig) -> Iterator[ConfigurationError]:
+    """Report each name in `nodes` that is not a node of the cluster."""
+    cluster_nodes = config.cluster_nodes
+    if not cluster_nodes or config.file.own(DEFAULT, "nodes") is None:
+        return
+    for name in config.nodes:
+        if name not in cluster_nodes:
+            similar = [node for node in cluster_nodes if node.partition(".")[0] == name.partition(".")[0]]
+            hint = f": write {similar[0]}" if len(similar) == 1 else ""
+            problem = f"'{name}' is not in /etc/opensvc/hb/nodes (have {', '.join(cluster_nodes)}){hint}"
+            yield config.locate(DEFAULT, "nodes").error(problem)
 
 
-def node_list_errors(
-    config_file: Configuration, services: Sequence[Service], cluster_nodes: Sequence[str]
-) -> Iterator[ConfigurationError]:
-    """Yield an error for each node of a heartbeat service that is not a node of the cluster."""
-    if any(service.of_group("hb") for service in services):
-        for line, problem_text in _unknown_nodes(config_file, services, cluster_nodes):
-            yield ConfigurationError(config_file.path, line, f"{DEFAULT}.nodes", problem_text)
-
-
-def _unknown_nodes(
-    config_file: Configuration, services: Sequence[Service], cluster_nodes: Sequence[str]
-) -> Iterator[tuple[int, str]]:
-    entry = config_file.own(DEFAULT, "nodes")
-    for name in services[0].nodes:
-        if entry is None or not cluster_nodes or name in cluster_nodes:
-            continue
-        matching_nodes = [node for node in cluster_nodes if node.partition(".")[0] == name.partition(".")[0]]
-        hint = f": write {matching_nodes[0]}" if len(matching_nodes) == 1 else ""
-        yield entry.line, f"'{name}' is not in /etc/opensvc/hb/nodes (have {', '.join(cluster_nodes)}){hint}"
-
-
-def lint_notes(
-    file: Configuration, services: Sequence[Service], cluster_nodes: Sequence[str] = ()
-) -> list[ConfigurationError]:
-    """Return notices on settings that are valid but probably mistakes; `services` must not be empty."""
-    notices: list[ConfigurationError] = []
-    if not any(service.of_group("hb") for service in services):
-        for line, problem_text in _unknown_nodes(file, services, cluster_nodes):
-            notices.append(ConfigurationError(file.path, line, f"{DEFAULT}.nodes", problem_text))
-    resources: list[ServiceResource] = []
-    for service in services:
-        resources += service.members
-    notices += _empty_subset_notices(file, resources)
-    config_entry = file.own(DEFAULT, "autostart_node")
+def lint_notes(services: Sequence[Service]) -> Iterator[ConfigurationError]:
+    """Yield the settings that are valid but probably mistakes; `services` has one for each node."""
+    config = services[0].config
+    resources = list(chain.from_iterable(service.members for service in services))
+    yield from _empty_subset_notices(config.file, resources)
     for name in services[0].autostart_nodes:
-        if config_entry is not None and name.lower() not in (*services[0].nodes, *services[0].drpnodes):
-            problem_text = f"'{name}' is no node of this service: nothing starts there"
-            notices.append(
-                ConfigurationError(file.path, config_entry.line, f"{DEFAULT}.autostart_node", problem_text)
-            )
+        if name.lower() not in (*config.nodes, *config.drpnodes):
+            problem = f"'{name}' is no node of this service: nothing starts there"
+            yield config.locate(DEFAULT, "autostart_node").error(problem)
+    has_reservation = any(member.resource.type_name == "disk.scsireserv" for member in resources)
     for key in ("scsireserv", "scsi_reserve"):
-        config_entry = file.own(DEFAULT, key)
-        has_reservation = any(member.resource.type_name == "disk.scsireserv" for member in resources)
-        if config_entry is not None and boolean(config_entry.value) and not has_reservation:
-            problem_text = "no resource of this service is on disks: nothing is reserved"
-            notices.append(ConfigurationError(file.path, config_entry.line, f"{DEFAULT}.{key}", problem_text))
-    return notices
+        entry = config.file.own(DEFAULT, key)
+        if entry is not None and boolean(entry.value) and not has_reservation:
+            problem = "no resource of this service is on disks: nothing is reserved"
+            yield config.location_of(entry).error(problem)
 
 
 def _empty_subset_notices(
@@ -148,14 +96,12 @@ def _empty_subset_notices(
         yield ConfigurationError(file.path, line, section, problem_text)
 
 
-def _autostart_errors(locator: Locator, service: Service) -> Iterator[ConfigurationError]:
+def _autostart_errors(service: Service) -> Iterator[ConfigurationError]:
     """Refuse `autostart_node` next to an hb resource: boot and heartbeat would both start the service."""
     hb_resource = next((resource for resource in service.enabled if resource.group == "hb"), None)
     if hb_resource is not None and service.autostart_nodes:
-        location = locator.locate(DEFAULT, "autostart_node")
         reason = f"{hb_resource.rid} hands the service to the heartbeat, which decides where it starts"
-        text = f"remove it: {reason}"
-        yield locator.error(location, text)
+        yield service.config.locate(DEFAULT, "autostart_node").error(f"remove it: {reason}")
 
 
 def unique_values(resources: Sequence[ServiceResource]) -> Iterator[tuple[str, str, ServiceResource, str]]:
@@ -169,39 +115,37 @@ def unique_values(resources: Sequence[ServiceResource]) -> Iterator[tuple[str, s
                     yield value_role, keyword, member, value
 
 
-def _missing_containers(
-    locator: Locator, resources: Sequence[ServiceResource]
-) -> Iterator[ConfigurationError]:
+def _missing_containers(service: Service) -> Iterator[ConfigurationError]:
     """Report references to a container that is missing or disabled in the service."""
-    rids = {member.rid for member in resources}
+    rids = {member.rid for member in service.enabled}
     if any(rid.startswith("container#") for rid in rids):
-        for member in resources:
+        for member in service.enabled:
             for keyword, value in member.resource.options.items():
                 if str(value).startswith("container#") and value not in rids:
                     problem_text = f"there is no enabled {value} in this service"
-                    yield locator.error(locator.locate(member.rid, keyword), problem_text)
+                    yield service.config.locate(member.rid, keyword).error(problem_text)
 
 
-def _netmask_errors(locator: Locator, resources: Sequence[ServiceResource]) -> Iterator[ConfigurationError]:
-    for member in resources:
+def _netmask_errors(service: Service) -> Iterator[ConfigurationError]:
+    for member in service.enabled:
         netmask = str(member.resource.options.get("netmask") or "")
         is_ipv4 = _IPV4_CHARS.match(str(member.resource.options.get("ipname") or "")) is not None
         if member.group == "ip" and is_ipv4 and netmask.isdigit() and int(netmask) > IPV4_BITS:
             problem_text = f"'{netmask}' is no netmask of an IPv4 address, which has {IPV4_BITS} bits"
-            yield locator.error(locator.locate(member.rid, "netmask"), problem_text)
+            yield service.config.locate(member.rid, "netmask").error(problem_text)
 
 
-def _duplicate_errors(locator: Locator, resources: Sequence[ServiceResource]) -> Iterator[ConfigurationError]:
+def _duplicate_errors(service: Service) -> Iterator[ConfigurationError]:
     """Report values that two resources claim, at the line of the later resource."""
-    first_uses: dict[tuple[str, str], tuple[str, _Location]] = {}
+    first_uses: dict[tuple[str, str], tuple[str, Location]] = {}
     located_values = [
-        (locator.locate(resource.rid, keyword), value_role, resource, value)
-        for value_role, keyword, resource, value in unique_values(resources)
+        (service.config.locate(resource.rid, keyword), value_role, resource, value)
+        for value_role, keyword, resource, value in unique_values(service.enabled)
     ]
     for location, role, resource, value in sorted(located_values, key=lambda row: row[0].line):
         owner = first_uses.setdefault((role, value), (resource.rid, location))
         if owner[0] != resource.rid:
-            yield locator.error(location, f"'{value}' is {role} of {owner[0]} already (line {owner[1].line})")
+            yield location.error(f"'{value}' is {role} of {owner[0]} already (line {owner[1].line})")
 
 
 def _may_be_shared(member: ServiceResource, device: str) -> bool:
@@ -210,23 +154,21 @@ def _may_be_shared(member: ServiceResource, device: str) -> bool:
     return fs_type in SHARED_DEVICE_TYPES or device == "none" or ":" in device or device.startswith("//")
 
 
-def _hidden_mount_errors(locator: Locator, service: Service, mounts: _Mounts) -> Iterator[ConfigurationError]:
+def _hidden_mount_errors(service: Service, mounts: _Mounts) -> Iterator[ConfigurationError]:
     """Report file systems that would be mounted before, or in parallel with, their parent mount."""
     for index, inner_fs in enumerate(mounts.order):
         for outer_index, outer in mounts.parents(_mount_point(inner_fs)):
-            location = locator.locate(inner_fs.rid, "mnt")
+            location = service.config.locate(inner_fs.rid, "mnt")
             prefix = f"'{_mount_point(inner_fs)}' lies on {_mount_point(outer)}, which {outer.rid} mounts"
             if outer_index > index:
                 problem = f"{prefix} later, over it: subset '{outer.subset}' comes after '{inner_fs.subset}'"
-                yield locator.error(location, problem)
+                yield location.error(problem)
             elif inner_fs.set_name == outer.set_name and inner_fs.set_name in service.parallel_sets:
                 problem = f"{prefix} at the same time: the subset '{inner_fs.subset}' cannot be parallel"
-                yield locator.error(location, problem)
+                yield location.error(problem)
 
 
-def _files_on_later_mounts(
-    locator: Locator, service: Service, mounts: _Mounts
-) -> Iterator[ConfigurationError]:
+def _files_on_later_mounts(service: Service, mounts: _Mounts) -> Iterator[ConfigurationError]:
     """Report image files and directories on a file system that is mounted after they are used."""
     path_uses = [(index, member, "dev") for index, member in enumerate(mounts.order)]
     path_uses += [
@@ -239,7 +181,7 @@ def _files_on_later_mounts(
             later_fs = mounts.order[min(later_indexes)]
             mount_point = _mount_point(later_fs)
             text = f"lies on {mount_point}, which {later_fs.rid} mounts after {member.rid} needs it"
-            yield locator.error(locator.locate(member.rid, keyword), f"'{path}' {text}")
+            yield service.config.locate(member.rid, keyword).error(f"'{path}' {text}")
 
 
 class _Mounts:

@@ -11,9 +11,10 @@ from collections.abc import Iterator, Sequence
 from pathlib import PurePath
 from typing import NamedTuple
 
+from opensvc_hb.agent.config.resolve import Location
 from opensvc_hb.agent.service.foreign_resource import ForeignResource
 from opensvc_hb.agent.service.model import Service
-from opensvc_hb.agent.service.resource_conflicts import Locator, unique_values
+from opensvc_hb.agent.service.resource_conflicts import unique_values
 from opensvc_hb.node.ownership import HoldingKind, identity_of
 from opensvc_hb.node.run_history import NEVER_RAN, ConflictRank
 from opensvc_hb.parsing.ini import Configuration
@@ -45,7 +46,7 @@ class ExclusiveUse(NamedTuple):
 
     role: str  # the object's use in the service, such as "the mount point"
     value: str
-    location: str  # file, line and keyword
+    location: Location
 
 
 class Claimant(NamedTuple):
@@ -95,15 +96,15 @@ def make_claimant(
         section = next((name for name in file.sections if name.partition("#")[0] == "hb"), "")
         config_entry = file.own(section, "name")
         line = config_entry.line if config_entry is not None else file.section_lines.get(section, 0)
-        location = f"{file.path}:{line}: {section}.name"
+        location = Location(file.path, line, f"{section}.name")
         claims.append(ExclusiveUse("the name in the heartbeat", hb_name, location))
     if service is None:
         return Claimant(svcname, tuple(claims), hb_name is not None, standing)
-    locator = Locator(file, service)
+    locate = service.config.locate
     for role, keyword, member, value in unique_values(service.enabled):
         if not member.standby:
-            claims.append(ExclusiveUse(role, value, locator.describe(member.rid, keyword)))
-    claims += [claim for claim in _foreign_claims(service, locator) if claim not in claims]
+            claims.append(ExclusiveUse(role, value, locate(member.rid, keyword)))
+    claims += [claim for claim in _foreign_claims(service) if claim not in claims]
     may_share_script = False
     for member in service.of_group("app"):
         script = str(member.resource.options.get("script") or "")
@@ -111,12 +112,12 @@ def make_claimant(
             script = member.resource.script
             may_share_script = standing.generation > NEVER_RAN.generation
         if script.startswith("/") and not member.disable:  # a relative path is in the service's own directory
-            claims.append(ExclusiveUse(SCRIPT_ROLE, script, locator.describe(member.rid, "script")))
+            claims.append(ExclusiveUse(SCRIPT_ROLE, script, locate(member.rid, "script")))
     starts_at_boot = service.node in [name.lower() for name in service.autostart_nodes]
     return Claimant(svcname, tuple(claims), hb_name is not None or starts_at_boot, standing, may_share_script)
 
 
-def _foreign_claims(service: Service, locator: Locator) -> Iterator[ExclusiveUse]:
+def _foreign_claims(service: Service) -> Iterator[ExclusiveUse]:
     for member in service.enabled:
         resource = member.resource
         if member.standby or not (isinstance(resource, ForeignResource) or resource.replicates):
@@ -124,10 +125,10 @@ def _foreign_claims(service: Service, locator: Locator) -> Iterator[ExclusiveUse
         for holding in resource.holdings if isinstance(resource, ForeignResource) else resource.holds():
             if holding.kind in _FOREIGN_ROLES:
                 role, keyword = _FOREIGN_ROLES[holding.kind]
-                yield ExclusiveUse(role, holding.name, locator.describe(member.rid, keyword))
+                yield ExclusiveUse(role, holding.name, service.config.locate(member.rid, keyword))
 
 
-def container_claims(config_file: Configuration, service: Service) -> Iterator[ExclusiveUse]:
+def container_claims(service: Service) -> Iterator[ExclusiveUse]:
     """Yield the claims on containers, compose projects and virtual machines; asks systemd about units."""
     for member in service.of_group("container", "app"):
         if member.disable or member.standby:
@@ -139,8 +140,9 @@ def container_claims(config_file: Configuration, service: Service) -> Iterator[E
                 role, keyword = _MANAGED_ROLES[holding.kind]
                 if belongings is not None:
                     keyword = "containers" if holding in belongings.application.containers else "unit"
-                location = Locator(config_file, service).describe(member.rid, keyword)
-                yield ExclusiveUse(role, identity_of(holding).name, location)
+                yield ExclusiveUse(
+                    role, identity_of(holding).name, service.config.locate(member.rid, keyword)
+                )
 
 
 def may_conflict(raw_values: Sequence[str], claims: Sequence[ExclusiveUse]) -> bool:
@@ -186,7 +188,8 @@ def _nested_mounts(ranking: Sequence[Claimant], owners: _Owners) -> Iterator[Con
         for claim in inner.claims:
             if claim.role != MOUNT_ROLE:
                 continue
-            path = _enclosing_mount(claim.value, owners)
+            parents = map(str, PurePath(claim.value).parents)
+            path = next((parent for parent in parents if (MOUNT_ROLE, parent) in owners), None)
             if not path or position in owners[MOUNT_ROLE, path]:
                 continue
             outer_position = owners[MOUNT_ROLE, path][0]
@@ -195,13 +198,6 @@ def _nested_mounts(ranking: Sequence[Claimant], owners: _Owners) -> Iterator[Con
             junior = ranking[max(position, outer_position)]
             conflict = _make_conflict(f"{claim.location}: '{claim.value}' {problem}", senior, junior)
             yield conflict._replace(svcname=inner.svcname, is_duplicate=False)
-
-
-def _enclosing_mount(mount_point: str, owners: _Owners) -> str:
-    for parent in PurePath(mount_point).parents:
-        if (MOUNT_ROLE, str(parent)) in owners:
-            return str(parent)
-    return ""
 
 
 def _duplicate_conflict(senior: Claimant, junior: Claimant) -> Conflict:
@@ -226,12 +222,10 @@ def _make_conflict(text: str, senior: Claimant, junior: Claimant) -> Conflict:
 
 def _are_distinguishable(senior: Claimant, junior: Claimant) -> bool:
     """Tell whether two services with one start script differ in something that each one owns."""
-    if junior.may_share_script:
-        return True
-    for claimant in (senior, junior):
-        if not any(claim.role in _DISTINGUISHING_ROLES for claim in claimant.claims):
-            return False
-    return True
+    roles_of_each = ({claim.role for claim in claimant.claims} for claimant in (senior, junior))
+    return junior.may_share_script or all(
+        roles.intersection(_DISTINGUISHING_ROLES) for roles in roles_of_each
+    )
 
 
 _DISTINGUISHING_ROLES = (

@@ -8,7 +8,6 @@ because some sites want such permissions.
 import re
 from collections.abc import Iterator, Sequence
 
-from opensvc_hb.agent.config.resolve import scopes_of
 from opensvc_hb.agent.service.model import Service
 from opensvc_hb.errors import ConfigurationError
 from opensvc_hb.linux.safe_paths import non_root_reader, other_writer
@@ -21,18 +20,16 @@ _SENSITIVE_KEY = r"(?<!by)(?:passw(?:or)?d|passphrase|pass|pwd|secret|token|api_
 _PASSWORD = re.compile(rf"{_SENSITIVE_KEY}=[^\s,;{{$]|--[\w-]*{_SENSITIVE_KEY}\s+[^\s{{$-]", re.IGNORECASE)
 
 
-def permission_notices(service: Service, config_file: Configuration) -> Iterator[ConfigurationError]:
+def permission_notices(service: Service) -> Iterator[ConfigurationError]:
     """Yield a notice if other users can change a service's file or programs."""
-    problem_text = writable_warning(config_file.path)
+    problem_text = writable_warning(service.path)
     if problem_text is not None:
-        yield ConfigurationError(config_file.path, 1, DEFAULT, problem_text)
-    scopes = scopes_of(service.node, service.nodes, service.drpnodes)
+        yield ConfigurationError(service.path, 1, DEFAULT, problem_text)
     for section, keyword, program in _service_programs(service):
         problem_text = writable_warning(program)
         if problem_text is not None:
-            config_entry = config_file.lookup(section, keyword, tuple(scopes))
-            line = config_file.section_lines.get(section, 0) if config_entry is None else config_entry.line
-            yield ConfigurationError(config_file.path, line, f"{section}.{keyword}", problem_text)
+            line = service.config.locate(section, keyword).line
+            yield ConfigurationError(service.path, line, f"{section}.{keyword}", problem_text)
 
 
 def password_notices(config_file: Configuration) -> Iterator[ConfigurationError]:

@@ -41,25 +41,17 @@ def compare_nodes(root: Root, further_s: float = 0.0) -> Mapping[str, Any]:
 
 
 class InstanceCache:
-    """The daemon's answer on this node's instances: those of `svcnames`, or all if that is None.
+    """The daemon's answer on this node's instances of some services.
 
     Without this cache, each hb resource would cost a request, a connection and a wake-up of the daemon.
     """
 
-    def __init__(
-        self,
-        send_request: Send,
-        svcnames: Sequence[str] | None = None,
-        clock: Callable[[], float] = time.monotonic,
-    ) -> None:
+    def __init__(self, send_request: Send, svcnames: Sequence[str]) -> None:
         self._send_request = send_request
-        self._clock = clock
-        self._request: dict[str, Any] = {"request": "instances"}
-        if svcnames is not None:
-            self._request["services"] = list(svcnames)
+        self._request = {"request": "instances", "services": list(svcnames)}
         self._reply: Mapping[str, Any] = {}
         self._instances: dict[str, Mapping[str, Any]] = {}
-        self._fetched_at: float | None = None
+        self._expires_at = 0.0
 
     def request(self, request: Mapping[str, Any]) -> Mapping[str, Any]:
         if request.get("request") == "instance":
@@ -68,13 +60,12 @@ class InstanceCache:
 
     def instance(self, name: str) -> Mapping[str, Any]:
         """Return the daemon's information on a service, given its heartbeat name or service name."""
-        now = self._clock()
-        if self._fetched_at is None or now - self._fetched_at > CACHE_TTL_S:
+        if time.monotonic() > self._expires_at:
             self._reply = self._send_request(self._request)
             instance_by_name = self._reply.get("instances", {})
             self._instances = {str(fields.get("service")): fields for fields in instance_by_name.values()}
             self._instances.update(instance_by_name)
-            self._fetched_at = self._clock()
+            self._expires_at = time.monotonic() + CACHE_TTL_S
         if not self._reply.get("ok"):
             return self._reply
         if name not in self._instances:

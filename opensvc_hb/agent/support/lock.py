@@ -77,7 +77,8 @@ def service_lock(root: Root, svcname: str, wait_s: float = LOCK_WAIT_S, action: 
         return
     lock_fd = open_lock_in_new_folder(path)
     try:
-        _take_lock(lock_fd, path, svcname, wait_s, action)
+        if not try_lock(lock_fd) and not _lock_preempting(lock_fd, path, wait_s, action):
+            raise LockHeldError(svcname, _read_holder(lock_fd), wait_s)
         _write_holder(lock_fd, action)
         if action == "restart":
             _restarting[key] = lock_fd
@@ -139,12 +140,6 @@ def lock_if_unused(root: Root, svcname: str, action: str, expected_use: LockSnap
         _write_holder(lock_fd, action)
         exit_stack.pop_all()
     return lock_fd
-
-
-def _take_lock(lock_fd: int, path: str, svcname: str, wait_s: float, action: str) -> None:
-    """Take the lock within `wait_s`, or raise LockHeldError."""
-    if not try_lock(lock_fd) and not _lock_preempting(lock_fd, path, wait_s, action):
-        raise LockHeldError(svcname, _read_holder(lock_fd), wait_s)
 
 
 def _write_holder(lock_fd: int, action: str) -> None:

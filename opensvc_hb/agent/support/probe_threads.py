@@ -18,16 +18,14 @@ from opensvc_hb.linux.wakeup import TimedQueue
 MAX_THREADS = 32
 
 
-def run_in_threads(
-    tasks: Sequence[Task], limit_s: float, parallel_max: int = MAX_THREADS
-) -> list[TaskResult]:
+def run_in_threads(tasks: Sequence[Task], limit_s: float) -> list[TaskResult]:
     """Run each task in a thread; a thread that does not answer in time is abandoned."""
     results: list[TaskResult] = [TaskResult(problem="not asked")] * len(tasks)
     pending_indexes = list(range(len(tasks)))
     deadlines: dict[int, float] = {}
     done_queue: TimedQueue[tuple[int, TaskResult]] = TimedQueue()
     while pending_indexes or deadlines:
-        while pending_indexes and len(deadlines) < parallel_max:
+        while pending_indexes and len(deadlines) < MAX_THREADS:
             index = pending_indexes.pop(0)
             deadlines[index] = boottime() + limit_s
             threading.Thread(target=_run_and_put, args=(index, tasks[index], done_queue), daemon=True).start()

@@ -31,15 +31,7 @@ class ScriptExit:
     errors: tuple[str, ...] = ()  # error lines for the log, worded as in OpenHA; empty on success
 
 
-def run_script(
-    script: str, verb: str, output_path: Path, log: Callable[[str], None], poll_s: float = POLL_S
-) -> ScriptExit:
-    return run_program([script, verb], output_path, log, poll_s)
-
-
-def run_program(
-    argv: Sequence[str], output_path: Path, log: Callable[[str], None], poll_s: float = POLL_S
-) -> ScriptExit:
+def run_program(argv: Sequence[str], output_path: Path, log: Callable[[str], None]) -> ScriptExit:
     """Run a program, pass each output line to `log`, and keep the output until the next run."""
     script = argv[0]
     output_fd, _ = open_program_output(output_path, os.O_RDWR | os.O_EXCL | os.O_APPEND, log, "its output")
@@ -50,7 +42,7 @@ def run_program(
             errors = (f"Error: exec failed: {error.strerror}", f"{script} exited with {EXIT_NOT_EXECUTED}")
             return ScriptExit(EXIT_NOT_EXECUTED, errors)
         out_reader = _OutputReader(output_fd, log)
-        while not ended_within(pid, poll_s):
+        while not ended_within(pid, POLL_S):
             out_reader.forward_lines()
         status = exit_code(pid)
         out_reader.forward_lines()

@@ -14,8 +14,9 @@ import contextlib
 import os
 import signal
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
+from itertools import chain
 from pathlib import Path
 from typing import Any
 
@@ -87,7 +88,7 @@ def run_sync(
             raise_on_sigterm(),
             progress_display.display(),
         ):
-            return SyncRun(loader, service, log, options, is_quiet, lock_fd, progress_display).run(action)
+            return SyncRun(loader, service, lock_fd, options, is_quiet, progress_display).run(action)
     except LockHeldError as error:
         log.info(f"{action} action is already running")
         if error.holder.action not in ("", action):
@@ -107,8 +108,7 @@ def send_service_files(
     """Send only a service's own files to one node, wherever the service runs; return the exit status."""
     # The service's lock stays free, because an operator's sync would do nothing while that lock is held.
     with service_lock(loader.root, f"{service.name}.unsent", 0.0) as lock_fd:
-        log = loader.log(service.name)
-        sync_run = (run_class or SyncRun)(loader, service, log, Options(), True, lock_fd, Progress())
+        sync_run = (run_class or SyncRun)(loader, service, lock_fd)
         members = [member for member in service.of_group("sync") if member.rid == SERVICE_FILES_RID]
         sync_run.send_to("nodes", members, [node])
         return 1 if sync_run.failed else 0
@@ -133,16 +133,19 @@ class SyncRun:
 
     loader: Loader
     service: Service
-    log: ServiceLog
-    options: Options
-    quiet: bool
     lock: int | None  # the descriptor of the lock, if the copies have taken it themselves
-    progress: Progress
+    options: Options = field(default_factory=Options)
+    quiet: bool = True
+    progress: Progress = field(default_factory=Progress)
     failed: bool = False
     validates: bool = True  # whether each node validates the service's file after the copies
     peers: Sequence[Peer] = ()  # the nodes that have answered
     _was_refused: bool = False
     _is_down: bool = False  # the service is not up on this node, not even in part
+
+    @property
+    def log(self) -> ServiceLog:
+        return self.loader.log(self.service.name)
 
     def run(self, action: str) -> int:
         target_kinds = TARGETS_OF_ACTION[action]
@@ -150,13 +153,10 @@ class SyncRun:
         for member in self.service.of_group("container"):
             if not (self.options.dry_run or member.disable):
                 member.resource.remind()  # a VM's firmware files are sent regardless of the schedule
-        sync_group = self.service.of_group("sync")
-        sync_resources = (member for member in sync_group if isinstance(member.resource, SyncResource))
-        selected_syncs = filter(self.options.selects, sync_resources)
         due = []
-        for member in selected_syncs:
-            has_targets = any(as_sync(member).targets(kind) for kind in target_kinds)
-            if has_targets and self._may_send(member):
+        for member in filter(self.options.selects, self.service.of_group("sync")):
+            is_copy = isinstance(member.resource, SyncResource)
+            if is_copy and any(map(as_sync(member).targets, target_kinds)) and self._may_send(member):
                 due.append(member)
         if self._was_refused and not due and not self.quiet:
             if self._is_down:
@@ -173,32 +173,28 @@ class SyncRun:
         """Tell whether a resource is due; if not, log the reason in the agents' words."""
         resource = as_sync(member)
         self._is_down = resource.rest not in (Status.UP, Status.WARN)
-        skip_reasons: list[str] = []
-        if not self.options.force:
-            not_due_text = resource.held_back()
-            if not_due_text and not is_too_soon(not_due_text) and resource.rest is Status.UP:
-                not_due_text += ": --force sends it now"
-            skip_reasons = [not_due_text]
-        if not any(skip_reasons):
-            if resource.rest is Status.WARN:
-                skip_reasons.append("won't sync this resource service in warn status")
-            if resource.rest is not Status.UP:
-                skip_reasons.append("won't sync this resource for a service not up")
-            elif self.service.node in self.service.drpnodes:
-                skip_reasons.append("service up on drp node, sync disabled")
-        reasons = [skip_reason for skip_reason in skip_reasons if skip_reason]
-        self._was_refused = self._was_refused or any(not is_too_soon(reason) for reason in reasons)
+        not_due_text = "" if self.options.force else resource.held_back()
+        if not_due_text and not is_too_soon(not_due_text) and resource.rest is Status.UP:
+            not_due_text += ": --force sends it now"
+        reasons = [not_due_text] if not_due_text else self._obstacles(resource)
+        self._was_refused = self._was_refused or not all(map(is_too_soon, reasons))
         if not self.quiet:
             for skip_reason in reasons:
                 resource.context.info(skip_reason)
         return not reasons
 
+    def _obstacles(self, resource: SyncResource) -> list[str]:
+        if resource.rest is Status.UP:
+            return (
+                ["service up on drp node, sync disabled"]
+                if self.service.node in self.service.drpnodes
+                else []
+            )
+        warnings = ["won't sync this resource service in warn status"] if resource.rest is Status.WARN else []
+        return [*warnings, "won't sync this resource for a service not up"]
+
     def _sync_to(self, target_kind: str, resources: Sequence[ServiceResource]) -> None:
-        """Send resources to all `nodes` or all `drpnodes`."""
-        all_targets: set[str] = set()
-        for member in resources:
-            all_targets.update(as_sync(member).targets(target_kind))
-        nodes = sorted(all_targets)
+        nodes = sorted(set(chain.from_iterable(as_sync(member).targets(target_kind) for member in resources)))
         if self.options.dry_run:
             for member in resources:
                 self._run_triggers("pre", target_kind, member)

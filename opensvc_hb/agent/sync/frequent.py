@@ -8,25 +8,20 @@ If the service has such copies, it prints their shortest interval in seconds. Wi
 or the last try has failed, so only a backup's interval counts, and a missed copy is made up for.
 """
 
-import sys
 import time
 from collections.abc import Sequence
 
-from opensvc_hb.agent.actions.sequences import START, Options
+from opensvc_hb.agent.actions.sequences import START
 from opensvc_hb.agent.config.data_copies import data_sections
 from opensvc_hb.agent.config.sync_schedule import EACH_MINUTE, Schedule, held_back, schedule_of
 from opensvc_hb.agent.resource import Status, SyncResource
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import Service, ServiceResource
 from opensvc_hb.agent.status.evaluate import evaluate
-from opensvc_hb.agent.support.lock import FREQUENT_COPY, LockHeldError, service_lock
-from opensvc_hb.agent.support.progress import Progress
+from opensvc_hb.agent.support.lock import FREQUENT_COPY, service_lock
 from opensvc_hb.agent.support.tagging import tagged
-from opensvc_hb.agent.sync.action import PreemptedError, SyncRun, as_sync, raise_on_sigterm
+from opensvc_hb.agent.sync.action import SyncRun, as_sync, raise_on_sigterm
 from opensvc_hb.agent.sync.routes import lasting_routes
-from opensvc_hb.errors import HbError
-from opensvc_hb.linux.process.priority import drop_priority
-from opensvc_hb.node import paths
 from opensvc_hb.node.copy_senders import TIMER_S
 
 
@@ -62,8 +57,7 @@ def send_due(loader: Loader, service: Service, nodes: Sequence[str], is_urgent: 
     ):
         if evaluate(loader, service).frozen or due[0].resource.rest is not Status.UP:
             return False
-        log = loader.log(service.name)
-        sync_run = SyncRun(loader, service, log, Options(), True, lock_fd, Progress(), validates=False)
+        sync_run = SyncRun(loader, service, lock_fd, validates=False)
         sync_run.send_to("nodes", due, nodes)
     loader.ask_daemon({"request": "changed", "service": service.name})
     return not sync_run.failed
@@ -82,20 +76,3 @@ def _is_due(member: ServiceResource, nodes: Sequence[str], slack_s: float, is_ur
     if resource.is_each_minute:  # the daemon's timer is its pace; the wall clock may step back
         return True
     return is_frequent and not held_back(_schedule(resource), time.time(), oldest_s - slack_s)
-
-
-def main() -> int:
-    drop_priority()
-    svcname, when, *nodes = sys.argv[1:]
-    loader = Loader(paths.root(), paths.node_name())
-    try:
-        service = loader.service(svcname)
-        members = frequent_copies(service)
-        if members:
-            sys.stdout.write(f"{interval_s(members)}\n")
-        return 0 if send_due(loader, service, nodes, is_urgent=when == "now") else 1
-    except (LockHeldError, PreemptedError):  # another action has the service; the daemon tries again
-        return 1
-    except (HbError, OSError) as error:
-        loader.log(svcname).error(f"the data were not copied: {error}")
-        return 1

@@ -11,7 +11,7 @@ from copy import copy as shallow_copy
 from functools import partial
 from pathlib import Path
 
-from opensvc_hb.agent.actions.sequences import STOP, Options
+from opensvc_hb.agent.actions.sequences import STOP
 from opensvc_hb.agent.config.data_copies import data_sections, is_each_minute
 from opensvc_hb.agent.config.sync_schedule import last_copy_name
 from opensvc_hb.agent.resource import AsideFile, Peer, Settlement, SyncResource
@@ -19,7 +19,6 @@ from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import Service, ServiceResource
 from opensvc_hb.agent.support import remote
 from opensvc_hb.agent.support.lock import service_lock
-from opensvc_hb.agent.support.progress import Progress
 from opensvc_hb.agent.support.tagging import tagged
 from opensvc_hb.agent.sync.action import PreemptedError, SyncRun, raise_on_sigterm
 from opensvc_hb.agent.sync.routes import working_routes
@@ -153,9 +152,7 @@ class MoveCopy:
         return is_whole
 
     def _sync_run(self, service: Service, lock_fd: int | None) -> SyncRun:
-        return SyncRun(
-            self._loader, service, self._log, Options(), True, lock_fd, Progress(), validates=False
-        )
+        return SyncRun(self._loader, service, lock_fd, validates=False)
 
     def _service(self) -> Service:
         return self._loader.running(self._svcname, cluster=True)

@@ -4,7 +4,8 @@ import pytest
 
 from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
 from opensvc_hb.agent.service.loader import Loader
-from opensvc_hb.agent.support.daemon_link import CACHE_TTL_S, InstanceCache
+from opensvc_hb.agent.support import daemon_link
+from opensvc_hb.agent.support.daemon_link import InstanceCache
 from opensvc_hb.node.paths import Root
 
 TEXT = "[DEFAULT]\nservice_type = DEV\nnodes = n1 n2\n\n[hb#0]\ntype = OpenHA\nname = {name}\n"
@@ -48,14 +49,13 @@ def test_one_daemon_query_finds_service_by_its_file_name_and_by_its_name_in_the_
     assert daemon.asked == [{"request": "instances", "services": ["web", "db"]}]
 
 
-def test_daemon_is_queried_again_after_cache_expires(daemon):
-    now = 100.0
-    cache = InstanceCache(daemon.answer, clock=lambda: now)
+def test_daemon_is_queried_again_after_cache_expires(daemon, monkeypatch):
+    monkeypatch.setattr(daemon_link, "CACHE_TTL_S", -1.0)
+    cache = InstanceCache(daemon.answer, ["web"])
     assert cache.instance("web")["ok"]
-    now += CACHE_TTL_S + 0.1
     daemon.runs = False
     assert cache.instance("web") == {"ok": False, "running": False, "error": "it does not run"}
-    assert daemon.asked == [{"request": "instances"}] * 2
+    assert daemon.asked == [{"request": "instances", "services": ["web"]}] * 2
 
 
 def test_services_evaluated_together_query_daemon_once(daemon, tmp_path):

@@ -2,6 +2,7 @@
 
 import threading
 
+from opensvc_hb.agent.support import probe_threads
 from opensvc_hb.agent.support.parallel import TaskResult
 from opensvc_hb.agent.support.probe_threads import run_in_threads
 from tests.waiting import LIMIT_S
@@ -21,7 +22,8 @@ def test_threaded_probe_results_come_in_task_order():
     assert run_in_threads([slow, quick], LIMIT_S) == [TaskResult(value="slow"), TaskResult(value="quick")]
 
 
-def test_number_of_concurrent_probes_is_limited():
+def test_number_of_concurrent_probes_is_limited(monkeypatch):
+    monkeypatch.setattr(probe_threads, "MAX_THREADS", 2)
     running = threading.Semaphore(2)
 
     def task():
@@ -29,7 +31,7 @@ def test_number_of_concurrent_probes_is_limited():
         running.release()
         return 1
 
-    assert [answer.value for answer in run_in_threads([task] * 20, LIMIT_S, 2)] == [1] * 20
+    assert [answer.value for answer in run_in_threads([task] * 20, LIMIT_S)] == [1] * 20
 
 
 def test_task_exception_is_reported_with_reason():

@@ -727,7 +727,7 @@ def test_failed_copy_of_each_minute_is_late_and_a_successful_one_is_current_for_
     loader = CopyLoader(node.root, "n1", node._run, node.agent, True)
     for is_sent in (False, True):
         monkeypatch.setattr(AgentsMoveCopy, "_send_all", lambda *_, is_sent=is_sent: is_sent)
-        assert send_beside_agent(loader, "web", ["n2"]) == int(not is_sent)
+        assert send_beside_agent(loader, "web", ["n2"]) == is_sent
         late = node.adapter.status("web").late_copies
         assert [probe.rid for probe in late] == ["sync#1"] * (not is_sent)
     assert capsys.readouterr().out.split() == ["60.0", "60.0"]

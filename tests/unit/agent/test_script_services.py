@@ -14,7 +14,7 @@ from opensvc_hb.agent.adapters.node import NodeAdapter
 from opensvc_hb.agent.adapters.script_services import ScriptService, declare_states
 from opensvc_hb.agent.config.script_lines import find_script_service
 from opensvc_hb.agent.support.lock import LockHeldError, service_lock
-from opensvc_hb.agent.support.run_script import run_script
+from opensvc_hb.agent.support.run_script import run_program
 from opensvc_hb.cli import svcmgr
 from opensvc_hb.core.model.config import Config, Service
 from opensvc_hb.core.model.effects import RunAction
@@ -147,7 +147,7 @@ def test_script_service_counts_as_down_after_failed_start_and_up_after_failed_st
 )
 def test_script_exit_status_is_logged_in_openha_wording(site, body, status, words):
     script = make_script(site, "s.sh", body)
-    end = run_script(script, "start", site.top / "out", lambda line: None)
+    end = run_program([script, "start"], site.top / "out", lambda line: None)
     assert (end.status, list(end.errors)) == (status, [word.format(script=script) for word in words])
 
 
@@ -156,7 +156,7 @@ def test_unexecutable_script_gives_status_255(site):
     plain.write_text("exit 0\n")
     plain.chmod(0o755)
     for script, why in (("/nonexistent", "No such file or directory"), (str(plain), "Exec format error")):
-        end = run_script(script, "start", site.top / "out", lambda line: None)
+        end = run_program([script, "start"], site.top / "out", lambda line: None)
         assert (end.status, end.errors) == (
             255,
             (f"Error: exec failed: {why}", f"{script} exited with 255"),
@@ -166,7 +166,7 @@ def test_unexecutable_script_gives_status_255(site):
 def test_script_output_is_logged_and_its_background_daemon_is_not_waited_for(site):
     body = "echo one; echo two >&2; sleep 300 & echo $! > $(dirname $0)/pid; printf three"
     lines = []
-    end = run_script(make_script(site, "s.sh", body), "start", site.top / "out", lines.append)
+    end = run_program([make_script(site, "s.sh", body), "start"], site.top / "out", lines.append)
     left = int((site.top / "pid").read_text())
     try:
         assert (end.status, lines) == (0, ["one", "two", "three"])
@@ -185,7 +185,7 @@ def test_script_output_is_logged_while_script_is_still_running(site):
             opened.append(os.open(gate, os.O_RDWR))  # lets the script go on
 
     script = make_script(site, "s.sh", f"echo before; : < {gate}; echo after")
-    assert run_script(script, "start", site.top / "out", say, poll_s=0.02).status == 0
+    assert run_program([script, "start"], site.top / "out", say).status == 0
     assert opened
     os.close(opened[0])
 
@@ -222,7 +222,7 @@ def test_script_runs_with_default_signal_handlers_and_service_marker_variables(s
 def test_script_starts_even_if_its_output_file_cannot_be_written(site):
     (site.top / "file").touch()
     messages = []
-    end = run_script(make_script(site, "s.sh", "echo x"), "start", site.top / "file/out", messages.append)
+    end = run_program([make_script(site, "s.sh", "echo x"), "start"], site.top / "file/out", messages.append)
     assert end.status == 0
     assert messages == [f"its output is lost: {site.top}/file/out: File exists"]
 
@@ -379,18 +379,14 @@ def test_manual_action_on_script_service_requires_cluster_option(site, capsys, m
     assert not started_flag.is_started(site.root, "registry")
 
 
-def test_second_concurrent_action_on_same_service_is_refused(site):
+def test_second_concurrent_action_on_same_service_is_refused(site, adapter):
     registry(site)
-    line = find_script_service(site.root, "registry")
-    inner = []
+    second = ScriptService(site.root, find_script_service(site.root, "registry"), site.loader.log("registry"))
 
-    def run(script, verb, output, say):
-        log = site.loader.log("registry")
-        inner.append(ScriptService(site.root, line, log).act("stop", wait_lock_s=0.0))
-        return run_script(script, verb, output, say)
+    def may_begin():
+        return second.act("stop", wait_lock_s=0.0) == 1
 
-    assert ScriptService(site.root, line, site.loader.log("registry"), run).act("start") == 0
-    assert inner == [1]
+    assert adapter.start("registry", may_begin=may_begin) == 0
     assert calls(site) == ["registry.sh start"]
 
 

@@ -6,7 +6,6 @@ import pytest
 
 from opensvc_hb.cli.openha import services_file as edit
 from opensvc_hb.errors import ConfigurationErrors
-from opensvc_hb.node import services_table
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.services_table import (
     ServiceLine,
@@ -96,21 +95,9 @@ def test_valid_service_line_is_found_even_if_other_lines_are_invalid(root):
     assert find_service(path, "other") is None
 
 
-def test_services_file_is_cached_until_it_changes(root, monkeypatch):
-    reads = []
-
-    def read(path):
-        reads.append(path)
-        return really_read(path)
-
-    really_read = services_table.read
-    monkeypatch.setattr(services_table, "read", read)
+def test_services_file_is_cached_until_it_changes(root):
     path = write(root, "web /w.sh n1 n2 /bin/true\n")
-    assert [find_service(path, "web").script for _ in range(2)] == ["/w.sh", "/w.sh"]
-    assert len(reads) == 2, "it was just written, and may be written once more in the same moment"
-    monkeypatch.setattr(services_table, "_SETTLED_NS", -(1 << 62))
-    assert [find_service(path, "web").script for _ in range(3)] == ["/w.sh"] * 3
-    assert len(reads) == 3
+    assert find_service(path, "web") is find_service(path, "web")
     write(root, "web /another.sh n1 n2 /bin/true\n")
     assert find_service(path, "web").script == "/another.sh"
     path.unlink()

@@ -5,6 +5,7 @@ import os
 import re
 from collections.abc import Iterator, Sequence
 from functools import cache, cached_property
+from itertools import chain
 from pathlib import Path
 from typing import NamedTuple
 
@@ -18,7 +19,6 @@ from opensvc_hb.agent.adapters.comparison.sources import (
     unit_facts,
 )
 from opensvc_hb.agent.adapters.comparison.stacks import (
-    image_facts,
     read_only_paths,
     stack_fact,
 )
@@ -182,7 +182,7 @@ class ServiceFacts:
             if container.is_alive and not is_one_off(container):
                 facts.append(Fact(f"{container.engine} image", container.image, must_exist=True))
         for stack in self.stacks:
-            facts += image_facts(stack)
+            facts += (Fact("docker image", image, must_exist=True) for image in stack.images)
         facts += log_facts(uids)
         found = self._path_facts(pids, root_pids)
         return _Found(
@@ -230,10 +230,8 @@ class ServiceFacts:
         ]
 
     def _is_made_at_start(self, folder: str) -> bool:
-        for unit in units_of(self._held):
-            if any(is_below(made, [folder]) for made in self._graph.settings_of(unit).log_folders):
-                return True
-        return False
+        log_folders = (self._graph.settings_of(unit).log_folders for unit in units_of(self._held))
+        return any(is_below(made, [folder]) for made in chain.from_iterable(log_folders))
 
     def _used_file_facts(
         self, settings: _Found, root_pids: Sequence[int], user_pids: Sequence[int]
@@ -281,9 +279,7 @@ class ServiceFacts:
         """Return the kind and the name of each fact whose object only another user than root has named."""
         if not general.guessed:
             return frozenset()
-        known = list(self._driver_facts.values())
-        for facts in self._facts_by_origin(general.known).values():
-            known += facts
+        known = list(chain(self._driver_facts.values(), *self._facts_by_origin(general.known).values()))
         files = {fact.name for fact in known if fact.kind in ("file", "program")}
         trees = [fact.name for fact in known if fact.kind in TREE_KINDS]
         guessed = [fact for fact in general.guessed if not is_below(fact.name, trees)]

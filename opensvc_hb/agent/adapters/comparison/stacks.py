@@ -8,7 +8,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from opensvc_hb.agent.resource import Fact
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.linux.containers.declared import SYSTEM_SOCKET
 from opensvc_hb.linux.containers.docker_api import EngineDownError
@@ -41,10 +40,6 @@ def stack_fact(stack: Stack) -> DescribedFact:
 def described_stacks(description: Description) -> list[Stack]:
     stacks = (decode_stack(fact.value) for fact in description.facts if fact.origin == _STACK_ORIGIN)
     return [stack for stack in stacks if stack is not None]
-
-
-def image_facts(stack: Stack) -> list[Fact]:
-    return [Fact("docker image", image, must_exist=True) for image in stack.images]
 
 
 def read_only_paths(stacks: Sequence[Stack], has_engine: bool, skipped: Sequence[str]) -> list[str]:

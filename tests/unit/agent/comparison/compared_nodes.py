@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from opensvc_hb.agent.adapters import comparison_round
 from opensvc_hb.agent.adapters.comparison import differences, facts, probes, sources
 from opensvc_hb.agent.adapters.comparison_round import run_comparisons
 from opensvc_hb.agent.resource import CommandResult
@@ -31,6 +32,8 @@ class Nodes:
         self.top, self.root, self.held, self.rows = top, Root(top / "node"), [], []
         self.root.run.mkdir(parents=True)
         self.configure("")
+        monkeypatch.setattr(comparison_round, "round_findings", lambda _loader, _svcname: [])
+        monkeypatch.setattr(comparison_round, "managed_parts_of", lambda _service: {})
         real = systemd_unit.paths_of_unit
         patch_comparison(monkeypatch, "paths_of_unit", lambda it, **more: real(it, [f"{top}/units"], **more))
 
@@ -60,7 +63,7 @@ class Nodes:
     def _round(self, node, tasks, key):
         probes.package_of.cache_clear(), facts._listeners.cache_clear()
         (self.root.run / "hb.comparison").write_text(json.dumps([tasks, {"db": self.held}, key]))
-        result = run_comparisons(Loader(self.root, node, facts.run), lambda _svcname: {}, lambda _name: [])
+        result = run_comparisons(Loader(self.root, node, facts.run))
         return json.loads(json.dumps(result))
 
     def describe(self, key="01"):

@@ -5,7 +5,6 @@ import threading
 import time
 
 from opensvc_hb.agent.adapters.comparison_round import run_comparisons
-from opensvc_hb.agent.adapters.preflight import round_document
 from opensvc_hb.agent.service import holdings
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.linux.process.bounded_io import CommandResult
@@ -34,8 +33,7 @@ def test_round_asks_systemd_once_for_all_services(tmp_path):
     held = {name: [Holding(HoldingKind.UNIT, f"{name}.service")] for name in names}
     tasks = RoundTasks(to_describe=names, to_compare={}, to_check=names, holdings=held, digest_key=b"1")
     (root.run / "hb.comparison").write_text(json.dumps(encode_tasks(tasks)))
-    loader = Loader(root, "n1", run)
-    document = run_comparisons(loader, lambda _name: {}, lambda name: round_document(loader, name))
+    document = run_comparisons(Loader(root, "n1", run))
     results = decode_results(json.loads(json.dumps(document)))
     assert [description.failure or None for description in results.descriptions.values()] == [None] * 3
     assert sorted(results.checked) == names

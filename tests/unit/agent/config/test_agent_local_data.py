@@ -195,7 +195,7 @@ def after_boot(root, holdings=(DISK,)):
     root.run.mkdir()
     tasks = RoundTasks([], {}, ["", "db"], {"db": holdings}, b"key")
     (root.run / "hb.comparison").write_text(json.dumps(encode_tasks(tasks)))
-    results = run_comparisons(Loader(root, "n1"), lambda _name: {}, lambda _name: [])
+    results = run_comparisons(Loader(root, "n1"))
     return [finding.cause for finding in decode_results(results).observed]
 
 

@@ -7,7 +7,7 @@ import pytest
 
 from opensvc_hb.agent.adapters.comparison import probes
 from opensvc_hb.agent.adapters.node import NodeAdapter
-from opensvc_hb.agent.adapters.preflight import boot_findings, node_findings, round_document, round_findings
+from opensvc_hb.agent.adapters.preflight import boot_findings, node_findings, round_findings
 from opensvc_hb.agent.config.keywords import names_of
 from opensvc_hb.agent.drivers import DriverFinder
 from opensvc_hb.agent.resource import CommandResult, Fact, Resource
@@ -115,7 +115,7 @@ def test_what_an_earlier_step_may_provide_is_unknown_and_rules_no_node_out(site,
 )
 def test_warning_is_advisory_unless_something_would_fail(site, text, is_advisory):
     found(site, text)
-    (finding,) = round_document(site.loader, "svc")
+    (finding,) = round_findings(site.loader, "svc")
     assert (finding.severity.value, finding.is_advisory) == ("warning", is_advisory)
 
 

@@ -141,11 +141,8 @@ def test_dry_run_of_start_is_refused_in_same_cases_as_real_start(site):
 
 
 def test_dry_run_of_script_based_service_runs_no_script(site):
-    def run(*_words):
-        pytest.fail("a script was called")
-
     line = ServiceLine("svc", "/srv/launcher", "n1", "n2", "/srv/check", 1)
-    service = ScriptService(site.root, line, site.loader.log("svc"), run)
+    service = ScriptService(site.root, line, site.loader.log("svc"))
     assert [service.act(action, dry_run=True) for action in ("start", "stop")] == [0, 0]
     assert site.log == [
         "INFO SVC spawn: /srv/check start",
