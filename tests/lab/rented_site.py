@@ -6,6 +6,7 @@ The router between them is also their provider, and their client.
 
 import shlex
 import shutil
+from collections.abc import Iterable
 from pathlib import Path
 from typing import ClassVar
 
@@ -105,7 +106,7 @@ class RentedSite(Site):
         copy_of(system, "n3").run(FETCH_ETCD)
         system.run(f"dpkg --install {OUR_PACKAGES}")
 
-    def boot(self, workdir: Path, disk_names: tuple[()] = ()) -> None:
+    def boot(self, workdir: Path, disk_names: Iterable[str] = ()) -> None:
         super().boot(workdir, disk_names)
         self.router = self.client
         self.n3 = self.nodes[2]

@@ -80,9 +80,6 @@ class Replay:
         path: the directories in which commands are found, the service's own links first.
     """
 
-    pause_s = POLL_S
-    """Between two looks at what is not yet as it shall be."""
-
     def __init__(self, lab: BaseLab, path: str) -> None:
         self.lab = lab
         self.path = path
@@ -141,10 +138,6 @@ class Replay:
         """Return the node on which an entry was typed."""
         return next(node for node in self.lab.nodes if node.name.partition(".")[0] == entry.host)
 
-    def pause(self, node: Node, command: str) -> None:
-        """Wait before a command that only looks is repeated."""
-        time.sleep(self.pause_s)
-
     def play(self, group: Sequence[Entry], limit_s: float = LOOK_LIMIT_S) -> list[str]:
         """Run a command until it prints the last output of a group; return what it printed in turn."""
         node, command = self.node_of(group[0]), group[0].command
@@ -162,7 +155,7 @@ class Replay:
             if not any(look in command for look in LOOKS) or time.monotonic() > deadline:
                 shown = f"{node.name}# {command}\n{reply.text}[exit {reply.status}]"
                 assert right, f"expected:\n{expected}\n{shown}\n{self.lab.report()}"
-            self.pause(node, command)
+            time.sleep(POLL_S)
         if "ez_svc_status" in command:
             assert all(states_in(output) for output in seen), "\n".join(seen)
             assert in_order(seen), "\n".join(seen)

@@ -1,8 +1,7 @@
 """The tutorial's two docker services: laid out as its readers have them, and how their outputs are compared.
 
-Whoever replays the tutorial says on which nodes, and what differs there; the services, their images and
-what their containers run are the same everywhere. An image's id cannot be chosen, so two words of
-the services' files, de9a91835513 and b073e328878e, stand for ours.
+An image's id cannot be chosen, so two words of the services' files, de9a91835513 and b073e328878e,
+stand for ours.
 """
 
 import re
@@ -51,20 +50,14 @@ class Services(Replay):
         texts: where the services' files are on the nodes.
         archive: where the archive of the containers' image is on the nodes.
         timeout_s: of the monitor file; the tutorial has 10.
-        dates: what runs in the busybox containers: a shell's loop that prints dates.
     """
 
-    start_limit_s = START_LIMIT_S
-    """For the start of a service, or of both at once."""
-
-    def __init__(
-        self, lab: BaseLab, path: str, texts: str, archive: str, timeout_s: int, dates: str = FOREVER
-    ) -> None:
+    def __init__(self, lab: BaseLab, path: str, texts: str, archive: str, timeout_s: int) -> None:
         super().__init__(lab, path)
         self.texts = texts
         self.archive = archive
         self.timeout_s = timeout_s
-        self.programs = {"registry": "exec docker-registry", "busybox": dates}
+        self.programs = {"registry": "exec docker-registry", "busybox": FOREVER}
         self.ours: dict[str, str] = {}
         """{id in the tutorial: id here}, of images and containers."""
 
@@ -92,23 +85,18 @@ class Services(Replay):
             return ""  # the tutorial shows no output of these
         return super().neutral(command, output)
 
-    def install(self, starts: bool = True) -> None:
-        """Lay both services out on deb1 as the tutorial's reader has them: up, their copies sent to deb2.
-
-        Unless it `starts` them, only their file systems and their engines are up, and deb2 has no copies.
-        """
+    def install(self) -> None:
+        """Lay both services out on deb1 as the tutorial's reader has them: up, their copies sent to deb2."""
         deb1, _deb2 = self.lab.nodes
         for node in self.lab.nodes:
             self.must(node, f"mkdir -p /etc/opensvc; printf '{NODE_CONF}' >/etc/opensvc/node.conf")
         for name in SERVICES:
             self.create(deb1, name)
-            if starts:
-                self.must(deb1, f"{name}.opensvc.com start", self.start_limit_s)
-                self.learn_container_ids(deb1, name)
-        if starts:
-            for name in SERVICES:
-                self.must(deb1, f"{name}.opensvc.com syncnodes --force")
-            self.check_copies()
+            self.must(deb1, f"{name}.opensvc.com start", START_LIMIT_S)
+            self.learn_container_ids(deb1, name)
+        for name in SERVICES:
+            self.must(deb1, f"{name}.opensvc.com syncnodes --force")
+        self.check_copies()
 
     def check_copies(self) -> None:
         """Both nodes have the same files."""

@@ -32,17 +32,15 @@ from tests.vm.user_mode import UserModeVm, can_run
 HERE = Path(__file__).resolve().parent
 BED = pytest.StashKey()
 WORKDIR = pytest.StashKey()
-LONGEST_STORIES = ("test_vm_tutorial.py", "test_vm_replicated_disk.py")
 HAS_UNSTABLE_KERNEL = os.environ.get("VM_KERNEL") == "unstable"
 
 
 def pytest_collection_modifyitems(items):
-    """Everything here is of the VM tier, and nothing of `make test`. The longest stories come first."""
+    """Everything here is of the VM tier, and nothing of `make test`."""
     for item in items:
         if HERE in Path(item.fspath).parents:
             item.add_marker(pytest.mark.vm)
             item.add_marker(pytest.mark.nightly)
-    items.sort(key=lambda item: Path(item.fspath).name not in LONGEST_STORIES)
 
 
 @pytest.fixture(scope="session")

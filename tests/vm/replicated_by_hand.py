@@ -58,9 +58,6 @@ status)
     ;;
 esac 2>/dev/null
 """
-LINK = "eth1"
-"""The copies are connected by it; beats have another network, and the disk."""
-ALL_LINKS = ("eth0", "eth1", "eth2", "san")
 STOP_DRBD = "systemctl stop drbd@web.target drbd@web.service"
 START_DRBD = "systemctl start drbd@web.target"
 

@@ -71,9 +71,7 @@ ipdev = eth0
 
 {_APP}"""
 """With everything below it: reservation, volume group, file system, address, application."""
-STACK_RESOURCES = ("vg#1pr", "vg#1", "fs#1", "ip#1", "app#1")
 STACK_DISK = "/dev/shared-registry"
-STACK_VOLUME = "/dev/mapper/vgweb-data"
 
 MAKE_STACK_DISK = f"""\
 set -e
@@ -84,9 +82,3 @@ vgchange --quiet --activate n vgweb
 vgchange --quiet --deltag deb1.opensvc.com vgweb
 """
 """As an administrator makes it, once: the volume group is the service's to activate, never the boot's."""
-
-LVM_LOCAL = """\
-activation { volume_list = [ "@*" ] }
-tags { hosttags = 1 }
-"""
-"""lvmlocal.conf on both nodes: LVM itself activates nothing that does not have this node's tag."""

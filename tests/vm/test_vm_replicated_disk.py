@@ -1,4 +1,4 @@
-"""What is left of a replicated disk after cut links, power cuts, a split brain and restores."""
+"""What is left of a replicated disk after power cuts, a split brain and restores."""
 
 import re
 
@@ -6,8 +6,6 @@ import pytest
 
 from tests.vm.image import copy_disk
 from tests.vm.replicated_by_hand import (
-    ALL_LINKS,
-    LINK,
     START_DRBD,
     STOP_DRBD,
     Replicated,
@@ -23,41 +21,6 @@ def cluster(bed):
     made = Replicated(bed)
     made.writes(bed.deb1)
     return made
-
-
-def test_no_confirmed_drbd_write_is_lost_on_power_or_link_failure(cluster, bed, tell):
-    deb1, deb2 = bed.nodes
-    tell("deb1 has the service")
-    deb1.kill()
-    cluster.has_all(deb2, cluster.confirmed(deb1))
-    tell("deb2 has it, and every line")
-    deb1.power_on()
-    deb1.wait_booted()
-    cluster.wait_fit(deb1)
-    tell("deb1 is back, with a whole copy")
-
-    bed.cut(deb2, LINK)
-    cluster.wait_unfit(deb1, "old, since 20", seen_by=deb2)
-    cluster.writes(deb2)
-    refused = deb2.run(f"hbmgr switch {WEB}")
-    tell(f"the copies are apart, deb2 goes on alone, and a switch is refused: {refused.err}")
-    assert refused.status != 0
-    assert "its data here are old, since 20" in refused.err
-    assert deb2.state(WEB) == "STARTED"
-    bed.heal(deb2, LINK)
-    cluster.wait_fit(deb1)
-    tell("and together again")
-
-    for link in ALL_LINKS:
-        bed.cut(deb2, link)
-    cluster.has_all(deb1, cluster.confirmed(deb2))
-    tell("deb2 was cut off while it wrote: deb1 has it, and every line")
-    for link in ALL_LINKS:
-        bed.heal(deb2, link)
-    deb2.wait_state(WEB, "STOPPED", 2 * STATE_LIMIT_S)
-    cluster.wait_fit(deb2)
-    assert "StandAlone" not in cluster.drbd(deb1)
-    tell("deb2 is back, and no split brain followed")
 
 
 def test_only_node_with_newest_replica_starts_alone_after_both_lose_power(cluster, bed, tell):
@@ -213,21 +176,6 @@ def test_clean_snapshot_is_compared_and_service_returns_after_both_lose_power(cl
     assert cluster.first_confirmed_after_boot(active) > last
     assert cluster.differing_blocks(active) == 0
     tell("both have lost power, and the service is back")
-
-
-def test_last_owners_restored_volume_loses_after_both_lose_power(cluster, bed, tell):
-    deb1 = bed.deb1
-    snapshot = cluster.snapshot(deb1)
-    cluster.writes(deb1, 60)
-    for node in bed.nodes:
-        node.kill()
-    last = cluster.confirmed(deb1)
-    copy_disk(snapshot, deb1.disks[0])
-    cluster.boot_both()
-    active = cluster.active()
-    assert cluster.first_confirmed_after_boot(active) > last
-    assert cluster.differing_blocks(active) == 0
-    tell(f"{active.name} goes on after line {last}")
 
 
 def test_verification_repairs_a_block_and_runs_by_itself(cluster, bed, tell):

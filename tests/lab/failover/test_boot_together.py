@@ -4,8 +4,7 @@ import os
 
 import pytest
 
-from tests.lab.lab_config import ProbeService
-from tests.lab.lease_scene import now
+from tests.lab.lease_scene import now, ready
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(900)]
 
@@ -16,9 +15,7 @@ WAIT_S = 4.0
 
 @pytest.mark.nightly
 def test_nodes_that_boot_together_start_a_service_once(lab):
-    lab.configure(TIMEOUT_S, [ProbeService("web")])
-    lab.start_daemons()
-    lab.hand_over("web")
+    ready(lab, TIMEOUT_S)
     started_on = []
     for _round in range(ROUNDS):
         for node in lab.nodes:
@@ -40,9 +37,7 @@ def test_nodes_that_boot_together_start_a_service_once(lab):
 
 
 def test_a_node_that_boots_alone_waits_for_its_peer_and_then_starts(lab):
-    lab.configure(TIMEOUT_S, [ProbeService("web")], wait_for_peer_s=WAIT_S, more="lease = no\n")
-    lab.start_daemons()
-    lab.hand_over("web")
+    ready(lab, TIMEOUT_S, wait_for_peer_s=WAIT_S, more="lease = no\n")
     for node in lab.nodes:
         node.kill()
     lab.boot("n2")

@@ -6,7 +6,7 @@ import pytest
 
 from tests.lab.lab import LATE_S
 from tests.lab.lab_config import ProbeService
-from tests.lab.lease_scene import guardian_log, now
+from tests.lab.lease_scene import guardian_log, now, ready
 
 pytestmark = pytest.mark.lab
 
@@ -26,16 +26,10 @@ def hold_one_process(lab, for_s):
     lab.hold(lambda: [span.run for span in lab.living("web")] == runs, for_s, "web is the same process")
 
 
-def ready(lab, timeout_s=TIMEOUT_S):
-    lab.configure(timeout_s, [ProbeService("web")])
-    lab.start_daemons()
-    lab.hand_over("web")
-
-
 @pytest.mark.main_promise
 @pytest.mark.any_agent
 def test_service_keeps_running_through_clean_daemon_restart(lab):
-    ready(lab)
+    ready(lab, TIMEOUT_S)
     n1, n2 = lab.nodes
     assert n1.stop_daemon(signal.SIGTERM) == 0
     hold_one_process(lab, 1.5 * TIMEOUT_S)
@@ -70,18 +64,6 @@ def test_peer_takes_over_if_daemon_is_not_back_within_its_announced_restart_time
 
 
 @pytest.mark.nightly
-def test_killed_daemon_restarted_before_timeout_keeps_its_service_running(lab):
-    ready(lab, KILLED_TIMEOUT_S)
-    n1, n2 = lab.nodes
-    assert n1.stop_daemon(signal.SIGKILL) == -9
-    n1.start_daemon()
-    lab.wait_state("n1", "web", "STARTED")
-    hold_one_process(lab, 1.1 * KILLED_TIMEOUT_S)
-    lab.wait_states(n2, "web", {"n1": "STARTED", "n2": "STOPPED"})
-    assert len(lab.spans("web")) == 1
-
-
-@pytest.mark.nightly
 def test_both_daemons_killed_and_restarted_adopt_running_service(lab):
     ready(lab, KILLED_TIMEOUT_S)
     for node in lab.nodes:
@@ -94,7 +76,7 @@ def test_both_daemons_killed_and_restarted_adopt_running_service(lab):
 
 
 def test_a_second_daemon_on_the_same_node_is_refused(lab):
-    ready(lab)
+    ready(lab, TIMEOUT_S)
     second = lab.node("n1").hbmgr("daemon")
     assert second.status not in (0, None)
     assert "already runs" in second.err

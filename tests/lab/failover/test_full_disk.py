@@ -5,6 +5,7 @@ import signal
 import pytest
 
 from tests.lab.lab_config import ProbeService
+from tests.lab.lease_scene import ready
 
 pytestmark = pytest.mark.lab
 
@@ -32,9 +33,7 @@ def small_var(lab):
 @pytest.mark.nightly
 def test_start_script_that_writes_output_succeeds_on_full_disk(lab):
     small_var(lab)
-    lab.configure(TIMEOUT_S, [ProbeService("web")])
-    lab.start_daemons()
-    lab.hand_over("web")
+    ready(lab, TIMEOUT_S)
     n1, n2 = lab.nodes
     fill(n2)
     n1.kill()

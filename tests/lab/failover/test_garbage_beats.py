@@ -4,7 +4,7 @@ import sys
 
 import pytest
 
-from tests.lab.lab_config import ProbeService
+from tests.lab.lease_scene import ready
 from tests.lab.programs import beat_thrower
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(900)]
@@ -24,9 +24,7 @@ def listener(node, port):
 
 
 def test_million_forged_heartbeats_cause_no_failover(lab):
-    lab.configure(TIMEOUT_S, [ProbeService("web")])
-    lab.start_daemons()
-    lab.hand_over("web")
+    ready(lab, TIMEOUT_S)
     n1, n2 = lab.nodes
     before = listener(n2, 5010)
     thrower = n1.spawn(

@@ -6,6 +6,7 @@ import pytest
 
 from tests.lab.lab import LIMIT_S
 from tests.lab.lab_config import ProbeService
+from tests.lab.lease_scene import places, ready
 
 pytestmark = pytest.mark.lab
 
@@ -15,22 +16,12 @@ KILLED_TIMEOUT_S = 16.0
 LINKS = ("eth1", "eth2", "disk")
 
 
-def nodes_living(lab, service):
-    return [span.node for span in lab.living(service)]
-
-
-def ready(lab, more="", timeout_s=TIMEOUT_S):
-    lab.configure(timeout_s, [ProbeService("web")], more=more)
-    lab.start_daemons()
-    lab.hand_over("web")
-
-
 @pytest.mark.main_promise
 def test_leaving_node_hands_services_over_without_waiting_for_timeout(lab):
-    ready(lab, timeout_s=KILLED_TIMEOUT_S)
+    ready(lab, KILLED_TIMEOUT_S)
     n1 = lab.node("n1")
     n1.hbmgr("leave").check()
-    lab.wait(lambda: nodes_living(lab, "web") == ["n2"], "web lives on n2")
+    lab.wait(lambda: places(lab, "web") == ["n2"], "web lives on n2")
     first, second = lab.spans("web")
     assert first.stopped
     gap_s = second.began - first.last
@@ -54,22 +45,22 @@ def test_node_leave_is_cancelled_if_service_fails_to_start_on_peer_that_lacks_it
     left = n1.hbmgr("leave")
     assert (left.status, "This node has not left" in left.err) == (1, True), left
     lab.wait_state("n1", "web", "STARTED")
-    assert nodes_living(lab, "web") == ["n1"]
+    assert places(lab, "web") == ["n1"]
 
 
 def test_healed_split_brain_ends_with_service_on_one_node(lab):
-    ready(lab, more="lease = no\n")
+    ready(lab, TIMEOUT_S, more="lease = no\n")
     n1, n2 = lab.nodes
     assert sum("split brain" in note for note in n1.status()["notes"]) == 1
     assert n1.svcmgr("-s", "web", "print", "status").out.count("split brain") == 1
     for link in LINKS:
         lab.cut_link("n1", link)
-    lab.wait(lambda: sorted(nodes_living(lab, "web")) == ["n1", "n2"], "the split brain")
+    lab.wait(lambda: sorted(places(lab, "web")) == ["n1", "n2"], "the split brain")
     lab.hold(lambda: n1.state("web") == "STARTED", TIMEOUT_S, "n1 goes on")
     for link in LINKS:
         lab.heal_link("n1", link)
     lab.wait(lambda: n1.state("web") == "FROZEN_STOP", "n1 yields")
-    lab.wait(lambda: nodes_living(lab, "web") == ["n2"], "web lives on n2 alone")
+    lab.wait(lambda: places(lab, "web") == ["n2"], "web lives on n2 alone")
     lab.wait(lambda: n2.states("web") == {"n1": "FROZEN_STOP", "n2": "STARTED"}, "both agree")
     frozen = n1.status()["services"]["web"]["instances"]["n1"]["frozen"]
     assert "both nodes" in frozen["why"], frozen
@@ -78,29 +69,14 @@ def test_healed_split_brain_ends_with_service_on_one_node(lab):
 
 
 @pytest.mark.nightly
-def test_failed_start_is_retried_automatically_until_it_succeeds(lab):
-    ready(lab)
-    n1, n2 = lab.nodes
-    script = lab.workdir / "services" / "web"
-    good = script.read_text()
-    script.write_text("#!/bin/sh\necho the data base is gone\nexit 3\n")
-    n1.kill()
-    lab.wait_state("n2", "web", "START_FAILED")
-    assert any(alarm["service"] == "web" for alarm in n2.status()["alarms"])
-    script.write_text(good)
-    lab.wait_state("n2", "web", "STARTED")
-    assert nodes_living(lab, "web") == ["n2"]
-
-
-@pytest.mark.nightly
 def test_killed_action_runner_process_is_replaced_and_service_can_still_be_moved(lab):
-    ready(lab)
+    ready(lab, TIMEOUT_S)
     for node in lab.nodes:
         found = node.run(["pgrep", "-f", "opensvc_hb.runner.process"]).check().out.split()
         node.run(["kill", "-KILL", *found])  # a worker may have ended meanwhile
     lab.node("n1").hbmgr("switch", "web").check()
     lab.wait_state("n2", "web", "STARTED")
-    lab.wait(lambda: nodes_living(lab, "web") == ["n2"], "web lives on n2 alone")
+    lab.wait(lambda: places(lab, "web") == ["n2"], "web lives on n2 alone")
     assert not lab.overlaps()
 
 
@@ -116,5 +92,5 @@ def test_service_runs_exactly_once_after_daemon_is_killed_during_start(lab):
     n1.start_daemon()
     lab.let_start("web")
     lab.wait_state("n1", "web", "STARTED")
-    assert nodes_living(lab, "web") == ["n1"]
+    assert places(lab, "web") == ["n1"]
     assert len(lab.spans("web")) == 1

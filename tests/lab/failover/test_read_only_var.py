@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.lab.lab_config import ProbeService
+from tests.lab.lease_scene import ready
 
 pytestmark = pytest.mark.lab
 
@@ -34,9 +34,7 @@ def alarms_of(node):
 def test_node_with_read_only_var_directory_raises_alarm_and_still_takes_over(lab):
     n1, n2 = lab.nodes
     own_var(n2)
-    lab.configure(TIMEOUT_S, [ProbeService("web")])
-    lab.start_daemons()
-    lab.hand_over("web")
+    ready(lab, TIMEOUT_S)
     turn_read_only(n2)
     lab.wait(
         lambda: any("var/lib/opensvc is read-only" in text for text in alarms_of(n2)),

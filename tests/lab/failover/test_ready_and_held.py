@@ -3,6 +3,7 @@
 import pytest
 
 from tests.lab.lab_config import ProbeService
+from tests.lab.lease_scene import ready
 from tests.lab.sticky_driver import DRIVER
 
 pytestmark = pytest.mark.lab
@@ -93,13 +94,12 @@ def test_service_stays_starting_until_slow_start_script_is_ready(lab):
 
 @pytest.mark.nightly
 def test_failed_optional_resource_does_not_fail_service_start_and_dead_resource_raises_alarm(lab):
-    lab.configure(
+    ready(
+        lab,
         TIMEOUT_S,
-        [ProbeService("web", more=OPTIONAL, app_more="monitor = false\n")],
+        ProbeService("web", more=OPTIONAL, app_more="monitor = false\n"),
         more="status_interval = 2\n",
     )
-    lab.start_daemons()
-    lab.hand_over("web")
     n1 = lab.node("n1")
     lab.wait(lambda: n1.hbmgr("status", "--exit-code").status == 0, "all is well")
     [span] = lab.living("web")

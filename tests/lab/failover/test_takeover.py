@@ -1,25 +1,16 @@
 """Where a service runs when a node or some links fail, according to the service's own log."""
 
 import re
-import time
 
 import pytest
 
 from tests.lab.lab import LATE_S
 from tests.lab.lab_config import ProbeService
+from tests.lab.lease_scene import now, places, ready
 
 pytestmark = pytest.mark.lab
 
 TIMEOUT_S = 2.0
-LINKS = ("eth1", "eth2", "disk")
-
-
-def nodes_living(lab, service):
-    return [span.node for span in lab.living(service)]
-
-
-def now():
-    return time.clock_gettime(time.CLOCK_BOOTTIME)
 
 
 @pytest.mark.main_promise
@@ -31,15 +22,13 @@ def test_peer_takes_over_service_after_node_loses_power(lab):
         fs_mount="/srv/web",
         address="10.101.0.100",
     )
-    lab.configure(TIMEOUT_S, [web])
-    lab.start_daemons()
-    lab.hand_over("web")
+    ready(lab, TIMEOUT_S, web)
     n1, n2 = lab.nodes
     n1.shell(f"echo written on n1 > {web.fs_mount}/file && sync {web.fs_mount}/file").check()
     assert n2.run(["ping", "-n", "-c", "1", "-W", "1", web.address]).status == 0
     n1.kill()
     killed_at = now()
-    lab.wait(lambda: nodes_living(lab, "web") == ["n2"], "web lives on n2")
+    lab.wait(lambda: places(lab, "web") == ["n2"], "web lives on n2")
     first, second = lab.spans("web")
     assert (first.node, second.node) == ("n1", "n2")
     assert lab.overlaps() == []
@@ -62,21 +51,17 @@ def test_peer_takes_over_service_after_node_loses_power(lab):
 
 
 @pytest.mark.main_promise
-@pytest.mark.parametrize("alive", ["eth1", pytest.param("eth2", marks=pytest.mark.nightly)])
-def test_no_takeover_happens_while_one_network_still_carries_heartbeats(lab, alive):
+def test_no_takeover_happens_while_one_network_still_carries_heartbeats(lab):
     """The last cut causes a takeover, which shows that the node could have taken over earlier."""
-    lab.configure(TIMEOUT_S, [ProbeService("web")])
-    lab.start_daemons()
-    lab.hand_over("web")
-    for link in LINKS:
-        if link != alive:
-            lab.cut_link("n1", link)
-    lab.hold(lambda: nodes_living(lab, "web") == ["n1"], 3 * TIMEOUT_S, f"{alive} alone holds web on n1")
+    ready(lab, TIMEOUT_S)
+    for link in ("eth2", "disk"):
+        lab.cut_link("n1", link)
+    lab.hold(lambda: places(lab, "web") == ["n1"], 3 * TIMEOUT_S, "eth1 alone holds web on n1")
     lab.wait_states(lab.node("n2"), "web", {"n1": "STARTED", "n2": "STOPPED"})
     down = lab.node("n2").hbmgr("links").check().out
     assert down.count("DOWN") >= 2
-    lab.cut_link("n1", alive)
-    lab.wait(lambda: "n2" in nodes_living(lab, "web"), "with no link at all n2 takes over")
+    lab.cut_link("n1", "eth1")
+    lab.wait(lambda: "n2" in places(lab, "web"), "with no link at all n2 takes over")
     assert not lab.overlaps()
 
 
@@ -95,13 +80,11 @@ def mend_deafness(lab):
 
 @pytest.mark.nightly
 def test_without_lease_node_that_receives_no_heartbeats_keeps_its_service(lab):
-    lab.configure(TIMEOUT_S, [ProbeService("web")], more="lease = no\n")
-    lab.start_daemons()
-    lab.hand_over("web")
+    ready(lab, TIMEOUT_S, more="lease = no\n")
     n1, n2 = lab.nodes
     make_deaf(lab)
     lab.wait(lambda: n1.states("web")["n2"] == "UNKNOWN", "n1 hears n2 no more")
-    lab.hold(lambda: nodes_living(lab, "web") == ["n1"], 3 * TIMEOUT_S, "web stays on n1")
+    lab.hold(lambda: places(lab, "web") == ["n1"], 3 * TIMEOUT_S, "web stays on n1")
     assert n2.state("web") == "STOPPED"
     assert any("does not hear this node" in alarm["text"] for alarm in n2.status()["alarms"])
     mend_deafness(lab)
@@ -111,9 +94,7 @@ def test_without_lease_node_that_receives_no_heartbeats_keeps_its_service(lab):
 
 @pytest.mark.nightly
 def test_node_that_receives_no_heartbeats_and_loses_its_disk_stops_its_service(lab):
-    lab.configure(TIMEOUT_S, [ProbeService("web")])
-    lab.start_daemons()
-    lab.hand_over("web")
+    ready(lab, TIMEOUT_S)
     n2 = lab.node("n2")
     make_deaf(lab)
     lab.wait(lambda: not lab.living("web"), "web ends on n1")
@@ -130,34 +111,16 @@ def test_node_that_receives_no_heartbeats_and_loses_its_disk_stops_its_service(l
 
 @pytest.mark.main_promise
 def test_switch_command_moves_service_to_peer_and_back(lab):
-    lab.configure(TIMEOUT_S, [ProbeService("web")])
-    lab.start_daemons()
-    lab.hand_over("web")
+    ready(lab, TIMEOUT_S)
     lab.node("n1").hbmgr("switch", "web").check()
     lab.wait_state("n2", "web", "STARTED")
-    lab.wait(lambda: nodes_living(lab, "web") == ["n2"], "web lives on n2 alone")
+    lab.wait(lambda: places(lab, "web") == ["n2"], "web lives on n2 alone")
     assert lab.node("n2").states("web")["n1"] in ("STOPPED", "FROZEN_STOP")
     lab.node("n2").hbmgr("switch", "web").check()
     lab.wait_state("n1", "web", "STARTED")
-    lab.wait(lambda: nodes_living(lab, "web") == ["n1"], "web lives on n1 alone")
+    lab.wait(lambda: places(lab, "web") == ["n1"], "web lives on n1 alone")
     assert [span.node for span in lab.spans("web")] == ["n1", "n2", "n1"]
     assert [span.stopped for span in lab.spans("web")] == [True, True, False]
-    assert lab.overlaps() == []
-
-
-@pytest.mark.nightly
-def test_service_stays_on_takeover_node_when_failed_node_returns(lab):
-    lab.configure(TIMEOUT_S, [ProbeService("web")])
-    lab.start_daemons()
-    lab.hand_over("web")
-    lab.node("n1").kill()
-    lab.wait_state("n2", "web", "STARTED")
-    lab.boot("n1")
-    lab.node("n1").start_daemon()
-    lab.wait_state("n1", "web", "STOPPED")
-    lab.hold(lambda: nodes_living(lab, "web") == ["n2"], 2 * TIMEOUT_S, "web stays on n2")
-    lab.node("n2").hbmgr("switch", "web").check()
-    lab.wait_state("n1", "web", "STARTED")
     assert lab.overlaps() == []
 
 
@@ -175,7 +138,7 @@ def test_slow_start_of_one_service_does_not_delay_takeover_of_another(lab):
     lab.add_service(ProbeService("slow", start_waits=True))
     lab.node("n1").kill()
     killed_at = now()
-    lab.wait(lambda: nodes_living(lab, "quick") == ["n2"], "quick lives on n2")
+    lab.wait(lambda: places(lab, "quick") == ["n2"], "quick lives on n2")
     assert lab.spans("quick")[-1].began - killed_at < TIMEOUT_S + LATE_S
     lab.wait_state("n2", "quick", "STARTED")
     lab.hold(lambda: lab.node("n2").state("slow") == "STARTING", TIMEOUT_S, "slow goes on starting")

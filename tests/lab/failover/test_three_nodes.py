@@ -63,15 +63,12 @@ def test_switch_command_moves_service_to_next_node_or_to_named_node(trio):
     trio.wait(lambda: n2.states("all") == {"n1": "STARTED", "n2": "STOPPED", "n3": "STOPPED"}, "n2 is back")
 
 
-@pytest.mark.parametrize("was_upgraded", [False, True], ids=["today's", "upgraded"])
-def test_a_third_node_joins_a_running_cluster_and_takes_over(lab_of_three, was_upgraded):
+def test_a_third_node_joins_an_upgraded_cluster_and_takes_over(lab_of_three, source_of):
     lab = lab_of_three
     lab.configure(TIMEOUT_S, [ProbeService("web")])
     n1, n2, n3 = lab.nodes
-    if was_upgraded:
-        source = released.unpack(lab.workdir / "released", released.LAST)
-        for node in (n1, n2):
-            node.runs_from(released.install(source, lab.workdir / f"{node.name}-installed"))
+    for node in (n1, n2):
+        node.runs_from(released.install(source_of(released.LAST), lab.workdir / f"{node.name}-installed"))
     whole = {name: (n1.root / "etc/opensvc/hb" / name).read_text() for name in ("nodes", "monitor")}
     for node in (n1, n2):
         for name, text in whole.items():
@@ -83,7 +80,7 @@ def test_a_third_node_joins_a_running_cluster_and_takes_over(lab_of_three, was_u
     n1.hbmgr("unfreeze", "web").check()
     lab.wait_state("n1", "web", "STARTED")
     n2.hbmgr("unfreeze", "web").check()
-    for node in (n2, n1) if was_upgraded else ():
+    for node in (n2, n1):
         released.install(released.TOP, lab.workdir / f"{node.name}-installed")
         node.stop_daemon()
         node.start_daemon()

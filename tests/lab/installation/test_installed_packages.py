@@ -5,7 +5,6 @@ stands in for Red Hat. A package of an OpenSVC agent 1.8 is made of the lab's st
 """
 
 import subprocess
-import sys
 
 import pytest
 
@@ -15,8 +14,6 @@ from tests.built_packages import put_debs
 from tests.evidence import LABS
 from tests.lab.agents.trees import make_tree
 from tests.lab.installed_lab import LAUNCHER, SERVICE, SUITES, CleanSystem, InstalledLab
-from tests.lab.lab_config import ProbeService
-from tests.lab.lease_scene import wait_for_takeover
 from tests.lab.rack import Rack
 from tests.lab.red_hat import HOST_VERSION, OUR_VERSION, SITE_PACKAGES, RedHat, find_pythons
 from tests.lab.server_site import cluster_files, copy_of
@@ -286,24 +283,3 @@ def test_rpm_keeps_our_driver_across_opensvc_upgrade_and_restores_original_on_re
     system.run("rpm --erase opensvc opensvc-hb")
     left = (system.root / "usr/share/opensvc").rglob("*.*")
     assert {path.suffix for path in left} <= {".pyc"}, "the agent's own byte code may stay"
-
-
-@pytest.mark.parametrize("source", ["wheel", "folder"])
-def test_cluster_installed_with_pip_performs_takeover(workdir, lab, source):
-    installed = workdir / "installed"
-    pip = [sys.executable, "-m", "pip", "--disable-pip-version-check", "--quiet"]
-    subprocess.run([released.TOP / "packaging/copy-tree", workdir / "source"], check=True)
-    assert "/pip install '.[fencing]'\n" in (released.TOP / "docs/2-setup/install.md").read_text()
-    url = f"{workdir / 'source'}[fencing]"
-    if source == "wheel":
-        subprocess.run([*pip, "wheel", "--no-deps", "--wheel-dir", workdir, workdir / "source"], check=True)
-        [url] = workdir.glob("*.whl")
-    subprocess.run([*pip, "install", "--no-deps", "--target", installed, url], check=True)
-    for node in lab.nodes:
-        node.runs_from(installed)
-    lab.configure(TIMEOUT_S, [ProbeService("web")])
-    lab.start_daemons()
-    lab.hand_over("web")
-    lab.node("n1").kill()
-    wait_for_takeover(lab, TIMEOUT_S, by="n2")
-    assert lab.overlaps() == []

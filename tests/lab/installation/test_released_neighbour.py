@@ -13,7 +13,14 @@ from opensvc_hb import __version__
 from tests import released
 from tests.documented import excerpt
 from tests.lab.lab_config import ProbeService
-from tests.lab.lease_scene import assert_handed_over, guardian_log, guardian_pid, now, wait_for_takeover
+from tests.lab.lease_scene import (
+    assert_handed_over,
+    guardian_log,
+    guardian_pid,
+    now,
+    ready,
+    wait_for_takeover,
+)
 
 pytestmark = pytest.mark.lab
 
@@ -116,9 +123,7 @@ def test_previous_and_current_release_form_one_cluster_and_take_over_from_each_o
 def test_node_of_an_older_release_gets_one_alarm_and_keeps_its_service(lab, source_of, release):
     n1, n2 = lab.nodes
     n1.runs_from(released.install(source_of(release), lab.workdir / "installed"))
-    lab.configure(TIMEOUT_S, [ProbeService("web")])
-    lab.start_daemons()
-    lab.hand_over("web")
+    ready(lab, TIMEOUT_S)
     lab.wait(lambda: alarm_ids(n2) == ["peer-too-old"], "n2 has only that alarm")
     lab.hold(lambda: n2.status()["peers"]["n1"]["liveness"] == "alive", 2 * TIMEOUT_S, "n1 counts as alive")
     assert [span.node for span in lab.spans("web")] == ["n1"]
@@ -172,9 +177,7 @@ def test_services_are_stopped_if_daemon_dies_during_upgrade(lab, source_of, guar
     n1 = lab.node("n1")
     installed = lab.workdir / "installed"
     n1.runs_from(released.install(source_of(LAST), installed))
-    lab.configure(COMPILING_TIMEOUT_S, [ProbeService("web", stubborn=guards == "today")])
-    lab.start_daemons()
-    lab.hand_over("web")
+    ready(lab, COMPILING_TIMEOUT_S, ProbeService("web", stubborn=guards == "today"))
     released.install(released.TOP, installed)
     if guards == "today":
         assert n1.stop_daemon() == 0
@@ -212,9 +215,7 @@ def test_downgrade_keeps_services_running(lab, source_of):
     n1, n2 = lab.nodes
     installed = lab.workdir / "installed"
     n1.runs_from(released.install(released.TOP, installed))
-    lab.configure(LONG_TIMEOUT_S, [ProbeService("web")])
-    lab.start_daemons()
-    lab.hand_over("web")
+    ready(lab, LONG_TIMEOUT_S)
     guardian = guardian_pid(n1)
     released.install(source_of(LAST), installed)
     assert n1.stop_daemon() == 0

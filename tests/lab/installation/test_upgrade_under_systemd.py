@@ -168,6 +168,16 @@ def test_package_upgrade_leaves_service_running_and_package_removal_hands_it_ove
     assert "n1 cannot acknowledge" in n2.run("hbmgr freeze-start web")
 
 
+def test_unit_of_a_node_without_a_configuration_is_skipped_and_does_not_fail(workdir, needs_root):
+    with Site() as site:
+        site.boot(workdir)
+        shown = site.n1.run(
+            "systemctl start opensvc-hb; systemctl show -p ActiveState,ConditionResult opensvc-hb"
+        )
+        assert shown.split() == ["ActiveState=inactive", "ConditionResult=no"]
+        assert "opensvc" not in site.n1.run("systemctl --failed")
+
+
 def test_boot_starts_units_of_both_daemon_and_opensvc_agent_2_1(workdir, needs_root):
     system = CleanSystem(workdir / "n1")
     system.run(f"apt-get update -qq && {INSTALL} {NEEDS}")

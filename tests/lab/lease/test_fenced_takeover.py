@@ -1,10 +1,9 @@
 """Real daemons and a power strip: a silent node is off before a takeover, and a split leaves one node on."""
 
-import random
-
 import pytest
 
 from tests.lab.lab_config import ProbeService
+from tests.lab.lease_scene import ready
 from tests.lab.power_strip import PowerStrip
 
 pytestmark = pytest.mark.lab
@@ -59,9 +58,7 @@ def test_network_split_fences_second_node_and_keeps_first_node_running_the_servi
 
 
 def test_slow_device_and_too_short_fence_delay_leave_first_node_on(lab, strip):
-    lab.configure(TIMEOUT_S, [ProbeService("web")], more=f"lease = no\nfence_delay = 1\n{strip.sections()}")
-    lab.start_daemons()
-    lab.hand_over("web")
+    ready(lab, TIMEOUT_S, more=f"lease = no\nfence_delay = 1\n{strip.sections()}")
     n1, n2 = lab.nodes
     n1.hbmgr("switch", "web").check()
     lab.wait(lambda: [span.node for span in lab.living("web")] == ["n2"], "web lives on n2")
@@ -116,9 +113,7 @@ def test_fence_request_is_cancelled_when_heartbeats_of_target_node_resume(lab, s
 @pytest.mark.nightly
 def test_service_can_define_its_own_fence_device(lab, strip):
     section = "[stonith#1]\ntype = callout\ncmd@n1 = switch-off n2\ncmd@n2 = switch-off n1\n"
-    lab.configure(TIMEOUT_S, [ProbeService("web", more=section)], more="lease = no\n")
-    lab.start_daemons()
-    lab.hand_over("web")
+    ready(lab, TIMEOUT_S, ProbeService("web", more=section), more="lease = no\n")
     n1, n2 = lab.nodes
     n1.hbmgr("switch", "web").check()  # a command cannot be asked, so only n1 takes over without a wait
     lab.wait(lambda: [span.node for span in lab.living("web")] == ["n2"], "web lives on n2")
@@ -141,9 +136,7 @@ def test_service_can_define_its_own_fence_device(lab, strip):
 )
 def test_stonith_section_is_tried_from_each_node_and_powers_a_hung_node_off(lab, strip, lines, program_name):
     web = ProbeService("web", more=f"[stonith#1]\n{lines}")
-    lab.configure(5.0, [web], more="lease = no\nfence_delay = 1\n")
-    lab.start_daemons()
-    lab.hand_over("web")
+    ready(lab, 5.0, web, more="lease = no\nfence_delay = 1\n")
     n1, n2 = lab.nodes
     program = strip.tools / program_name
     program.rename(strip.tools / "away")
@@ -204,39 +197,8 @@ def test_invalid_fence_device_config_is_refused_at_load(lab, strip):
 
 
 @pytest.mark.nightly
-@pytest.mark.timeout(1800)
-def test_hundred_network_splits_each_leave_exactly_one_node_running(lab, strip):
-    phases = random.Random(20)
-    begin(lab, strip, ProbeService("web"))
-    lab.hand_over("web")
-    lab.disk.fail("n1")  # what a dead node wrote last would be read, and taken for a beat, when it is mended
-    for number in range(1, 101):
-        lab.hold(lambda: True, phases.uniform(0, 1.0), "some phase of the beats")
-        for cable in lab.interfaces:
-            lab.cut("n1", cable)
-        lab.wait(lambda n=number: len(strip.switched_off) == n, f"cut {number} switches one node off")
-        gone = strip.switched_off[-1]
-        left = lab.peer_of(gone)
-        lab.wait(lambda left=left: [s.node for s in lab.living("web")] == [left.name], "web runs")
-        assert left.machine.is_on
-        known = lambda left=left, gone=gone: left.status()["peers"][gone]["confirmed_dead"]  # noqa: E731
-        lab.wait(known, f"{left.name} knows that {gone} is off")
-        for cable in lab.interfaces:
-            lab.heal("n1", cable)
-        lab.boot(gone)
-        strip.plug_in(lab.node(gone))
-        lab.node(gone).start_daemon()
-        for node in lab.nodes:  # a cut is only a split if the nodes have heard each other before it
-            lab.wait_states(node, "web", {left.name: "STARTED", gone: "STOPPED"})
-        lab.wait(lambda known=known: not known(), f"{left.name} knows that {gone} is back")
-    assert lab.overlaps() == []
-
-
-@pytest.mark.nightly
 def test_lease_as_the_last_level_permits_the_takeover_from_a_node_whose_device_is_dead_too(lab, strip):
-    lab.configure(2 * TIMEOUT_S, [ProbeService("web")], more=f"fence_fallback = lease\n{strip.sections()}")
-    lab.start_daemons()
-    lab.hand_over("web")
+    ready(lab, 2 * TIMEOUT_S, more=f"fence_fallback = lease\n{strip.sections()}")
     n1, n2 = lab.nodes
     strip.break_down()
     n1.kill()

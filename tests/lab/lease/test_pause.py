@@ -7,6 +7,7 @@ import pytest
 
 from tests.lab.lab import LATE_S
 from tests.lab.lab_config import ProbeService
+from tests.lab.lease_scene import ready
 
 pytestmark = pytest.mark.lab
 
@@ -19,9 +20,7 @@ GAP_S = 1.0
 def test_paused_node_on_resume_stops_service_that_peer_has_taken_over(lab, lease):
     """Only a watchdog or a fence device covers a pause of a whole node, so the overlap is only measured."""
     address = ADDRESS if lease == "auto" else ""
-    lab.configure(TIMEOUT_S, [ProbeService("web", address=address)], more=f"lease = {lease}\n")
-    lab.start_daemons()
-    lab.hand_over("web")
+    ready(lab, TIMEOUT_S, ProbeService("web", address=address), more=f"lease = {lease}\n")
     n1 = lab.node("n1")
     n1.pause()
     paused_at = time.monotonic()
@@ -45,9 +44,7 @@ def test_paused_node_on_resume_stops_service_that_peer_has_taken_over(lab, lease
 
 @pytest.mark.parametrize("lease", ["auto", pytest.param("no", marks=pytest.mark.nightly)])
 def test_same_processes_go_on_after_both_nodes_were_paused(lab, lease):
-    lab.configure(TIMEOUT_S, [ProbeService("web", address=ADDRESS)], more=f"lease = {lease}\n")
-    lab.start_daemons()
-    lab.hand_over("web")
+    ready(lab, TIMEOUT_S, ProbeService("web", address=ADDRESS), more=f"lease = {lease}\n")
     n1, n2 = lab.nodes
     n2.pause()
     n1.pause()
@@ -81,9 +78,7 @@ def test_node_pause_shorter_than_timeout_causes_no_failover(lab):
 
 @pytest.mark.nightly
 def test_paused_passive_node_does_not_take_over_on_resume(lab):
-    lab.configure(TIMEOUT_S, [ProbeService("web")])
-    lab.start_daemons()
-    lab.hand_over("web")
+    ready(lab, TIMEOUT_S)
     n2 = lab.node("n2")
     n2.pause()
     end = time.monotonic() + 3 * TIMEOUT_S

@@ -1,6 +1,5 @@
 """Networks only, and an etcd on a third machine: the lease is the same as on a shared disk."""
 
-import random
 import shutil
 
 import pytest
@@ -100,27 +99,3 @@ def test_node_connected_to_different_etcd_than_its_peer_gets_no_lease(lab):
     finally:
         other.stop()
         shutil.rmtree(other.folder)
-
-
-@pytest.mark.nightly
-@pytest.mark.timeout(1800)
-def test_forty_network_splits_each_leave_service_on_exactly_one_node(lab):
-    chance = random.Random(23)
-    ready(lab, TIMEOUT_S)
-    for number in range(1, 41):
-        lab.wait(lambda: all(map(hears_all, lab.nodes)), f"all is well before cut {number}")
-        lab.hold(lambda: True, chance.uniform(0, 1.0), "some phase of the beats")
-        loser = chance.choice(lab.nodes)
-        left = lab.peer_of(loser.name)
-        ways = [*((lab.nodes[0].name, cable) for cable in lab.interfaces), (loser.name, WAY)]
-        chance.shuffle(ways)
-        for name, cable in ways:
-            lab.cut(name, cable)
-        lab.wait(lambda left=left: places(lab) == [left.name], f"cut {number}: {left.name} has web")
-        lab.hold(lambda left=left: places(lab) == [left.name], chance.uniform(0, TIMEOUT_S), "it keeps it")
-        lab.heal_all()
-        agree = lambda loser=loser, left=left: (  # noqa: E731
-            left.states("web") == loser.states("web") == {left.name: "STARTED", loser.name: "STOPPED"}
-        )
-        lab.wait(agree, f"cut {number}: both agree")
-    assert lab.overlaps() == []

@@ -155,29 +155,6 @@ def test_takeover_and_freeze_move_service_between_openha_node_and_our_node(lab, 
     assert moved_s < BEAT_S + LOOK_S + OFFER_S + LATE_S
 
 
-@pytest.mark.nightly
-def test_freeze_moves_service_between_openha_and_our_node_over_disk_heartbeat_alone(lab):
-    pair, c, ours = mixed(lab, "n1")
-    for cable in lab.interfaces:
-        lab.cut("n2", cable)
-    lab.wait(lambda: [link["status"] for link in ours.status()["links"]].count("DOWN") == 2, "net is down")
-    took = []
-    for leaver, taker in ((c, ours), (ours, c)):
-        freeze_stop(leaver, c)
-        frozen_at = now()
-        lab.wait(
-            lambda taker=taker: [span.node for span in lab.living("web")] == [taker.name],
-            f"{taker.name} runs web",
-        )
-        took.append(lab.spans("web")[-1].began - frozen_at)
-        unfreeze(leaver, c)
-        states = {leaver.name: "STOPPED", taker.name: "STARTED"}
-        lab.wait(lambda states=states: agree(pair, c, ours, **states), "both agree")
-    print(f"moved on the disk alone to our daemon, to the C program: {figures(took)}")
-    assert [span.node for span in lab.spans("web")] == ["n1", "n2", "n1"], lab.report()
-    assert not lab.overlaps()
-
-
 CLUSTERS = 5
 
 

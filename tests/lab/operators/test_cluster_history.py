@@ -4,6 +4,7 @@ import pytest
 
 from tests.lab.lab import Lab
 from tests.lab.lab_config import ProbeService
+from tests.lab.lease_scene import ready
 
 pytestmark = pytest.mark.lab
 
@@ -19,9 +20,7 @@ def boot_and_join(lab: Lab, name: str, services):
 @pytest.mark.nightly
 def test_explain_command_merges_journals_of_both_nodes_once_peer_is_back(lab: Lab):
     n1, n2 = lab.nodes
-    lab.configure(2.0, [ProbeService("web")])
-    lab.start_daemons()
-    lab.hand_over("web")
+    ready(lab, 2.0)
     n1.kill()
     lab.wait_state("n2", "web", "STARTED")
 

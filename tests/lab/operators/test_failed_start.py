@@ -3,6 +3,7 @@
 import pytest
 
 from tests.lab.lab_config import ProbeService
+from tests.lab.lease_scene import ready
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 
@@ -25,9 +26,7 @@ def test_service_comes_back_without_waiting_for_ready_timeout(lab, command, exit
     script.write_text(SCRIPT)
     script.chmod(0o755)
     more = f"[app#2]\nscript = {script}\nstart = 20\nstop = 5\ncheck = 5\nready_timeout = 600\n"
-    lab.configure(5.0, [ProbeService("web", more=more)])
-    lab.start_daemons()
-    lab.hand_over("web")
+    ready(lab, 5.0, ProbeService("web", more=more))
     result = lab.nodes[0].hbmgr(*command.split())
     assert result.status == exit_status, result.err
     assert "The cause on n2: app#2" in result.err

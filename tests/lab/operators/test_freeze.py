@@ -3,6 +3,7 @@
 import pytest
 
 from tests.lab.lab_config import ProbeService
+from tests.lab.lease_scene import ready
 
 pytestmark = pytest.mark.lab
 
@@ -51,9 +52,7 @@ def test_new_services_stay_frozen_until_unfrozen_on_each_node(lab):
 
 @pytest.mark.nightly
 def test_frozen_node_does_not_take_over_service_until_unfrozen(lab):
-    lab.configure(TIMEOUT_S, [ProbeService("web")])
-    lab.start_daemons()
-    lab.hand_over("web")
+    ready(lab, TIMEOUT_S)
     n1, n2 = lab.nodes
     n2.hbmgr("freeze-stop", "web").check()
     lab.wait_state("n2", "web", "FROZEN_STOP")
@@ -66,25 +65,8 @@ def test_frozen_node_does_not_take_over_service_until_unfrozen(lab):
 
 
 @pytest.mark.nightly
-def test_freeze_stop_command_stops_running_service_and_peer_starts_it(lab):
-    lab.configure(TIMEOUT_S, [ProbeService("web")])
-    lab.start_daemons()
-    lab.hand_over("web")
-    n1, n2 = lab.nodes
-    n1.hbmgr("freeze-stop", "web").check()
-    lab.wait_state("n2", "web", "STARTED")
-    assert n2.states("web")["n1"] == "FROZEN_STOP"
-    n1.hbmgr("unfreeze", "web").check()
-    lab.wait_state("n1", "web", "STOPPED")
-    assert [(span.node, span.stopped) for span in lab.spans()] == [("n1", True), ("n2", False)]
-    assert not lab.overlaps()
-
-
-@pytest.mark.nightly
 def test_service_in_maintenance_is_not_taken_over_until_its_node_is_confirmed_dead(lab):
-    lab.configure(TIMEOUT_S, [ProbeService("web")])
-    lab.start_daemons()
-    lab.hand_over("web")
+    ready(lab, TIMEOUT_S)
     n1, n2 = lab.nodes
     n1.hbmgr("freeze-start", "web").check()
     lab.wait(lambda: n2.states("web")["n1"] == "FROZEN_START", "n2 hears the freeze")

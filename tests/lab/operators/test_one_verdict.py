@@ -4,7 +4,7 @@ import signal
 
 import pytest
 
-from tests.lab.lab_config import ProbeService
+from tests.lab.lease_scene import ready
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 
@@ -12,9 +12,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 @pytest.fixture
 def pair(lab):
     """The service web runs on n1, and all is well."""
-    lab.configure(6.0, [ProbeService("web")])
-    lab.start_daemons()
-    lab.hand_over("web")
+    ready(lab, 6.0)
     lab.wait(lambda: levels(lab) == {"well"}, "all is well on both nodes")
     return lab
 

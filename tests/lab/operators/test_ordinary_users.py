@@ -5,7 +5,7 @@ import sys
 import pytest
 
 from opensvc_hb.errors import ExitCode
-from tests.lab.lab_config import ProbeService
+from tests.lab.lease_scene import ready
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(120)]
 
@@ -27,9 +27,7 @@ def as_somebody(node, group, *words):
 def test_unix_groups_grant_read_or_control_access_and_journal_records_user(lab):
     lab.workdir.chmod(0o755)
     groups = "control_group = adm\ncontrol_admin_group = mail\n"
-    lab.configure(TIMEOUT_S, [ProbeService("web")], more=groups)
-    lab.start_daemons()
-    lab.hand_over("web")
+    ready(lab, TIMEOUT_S, more=groups)
     n1, n2 = lab.nodes
     for words in (["links"], ["status", "--all"]):
         for group in (LOOKS, ACTS):

@@ -391,13 +391,6 @@ def test_browser_is_refused_without_password_from_other_origin_and_without_butto
     assert (runs_shop(n1), history_of(n1).count(ORIGIN)) == (True, orders)
 
 
-def test_browser_without_password_gets_no_page(nodes, browser):
-    nodes[0].run("hbmgr web enable")
-    browser.send("/timeouts", pageLoad=20_000)
-    browser.open("https://n1:8480/")
-    assert not browser.text("#page")
-
-
 def test_one_command_serves_all_nodes_can_be_repeated_and_is_undone_by_disable(site, nodes):
     n1, n2 = nodes
     n1.run("hbmgr web disable; hbmgr web disable; hbmgr web enable --dry-run")

@@ -7,6 +7,7 @@ import time
 import pytest
 
 from tests.lab.lab_config import ProbeService
+from tests.lab.lease_scene import ready
 from tests.lab.programs import stalling_server
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(400)]
@@ -71,9 +72,7 @@ def answers(lab, workdir):
     """Start the service on n1, and a client; return a function that gives the time of each answer."""
     server = f"[app#2]\ntype = simple\nstart = {SERVER}\ntags = restart_on_hang\n"
     server += "blocking_pre_start = test ! -e /run/broken\n"
-    lab.configure(5.0, [ProbeService("web", address=ADDRESS, stop_takes_s=2.0, more=server)])
-    lab.start_daemons()
-    lab.hand_over("web")
+    ready(lab, 5.0, ProbeService("web", address=ADDRESS, stop_takes_s=2.0, more=server))
     log = workdir / "client.log"
     lab.switch.machine.run(["ip", "address", "add", "10.101.0.200/24", "dev", "br-eth1"]).check()
     lab.switch.machine.spawn([sys.executable, "-c", CLIENT], log)

@@ -8,6 +8,7 @@ import pytest
 
 from tests.lab.lab import LIMIT_S
 from tests.lab.lab_config import ProbeService
+from tests.lab.lease_scene import ready
 from tests.lab.programs.probe_service import lock_holder, lock_path
 
 pytestmark = pytest.mark.lab
@@ -51,9 +52,7 @@ def test_service_on_or_off_command_applies_to_both_nodes_and_survives_power_cut(
 
 @pytest.mark.nightly
 def test_turning_service_off_does_not_wait_for_hung_status_check(lab):
-    lab.configure(TIMEOUT_S, [ProbeService("web")])
-    lab.start_daemons()
-    lab.hand_over("web")
+    ready(lab, TIMEOUT_S)
     n1, n2 = lab.nodes
     script, marker = lab.script_of("web"), lab.workdir / "marker"
     hangs = '[ "$1:$OSVC_NODENAME" != status:n1 ] || exec sleep 600'
@@ -67,9 +66,7 @@ def test_turning_service_off_does_not_wait_for_hung_status_check(lab):
 
 
 def test_service_returns_to_original_node_when_start_fails_on_switch_target(lab):
-    lab.configure(TIMEOUT_S, [ProbeService("web")])
-    lab.start_daemons()
-    lab.hand_over("web")
+    ready(lab, TIMEOUT_S)
     n1, n2 = lab.nodes
     script = lab.script_of("web")
     kept = script.read_text()
@@ -86,9 +83,7 @@ def test_service_returns_to_original_node_when_start_fails_on_switch_target(lab)
 
 @pytest.mark.nightly
 def test_returning_node_starts_service_that_peer_cannot_start(lab):
-    lab.configure(TIMEOUT_S, [ProbeService("web")])
-    lab.start_daemons()
-    lab.hand_over("web")
+    ready(lab, TIMEOUT_S)
     n1, n2 = lab.nodes
     script = lab.script_of("web")
     script.write_text(script.read_text().replace("\n", '\n[ "$(uname -n)$1" = n2start ] && exit 1\n', 1))

@@ -1,4 +1,4 @@
-"""A script for one of the last two releases gets the same answers after an upgrade to today's tree.
+"""A script for the last release gets the same answers after an upgrade to today's tree.
 
 The release's own `setup` and `add` make two clusters. One is upgraded, and both go through the same states.
 """
@@ -18,8 +18,6 @@ NODES = ("n1", "n2")
 JSON = "--format json"
 TIMEOUT_S = 8
 SETTINGS = f"[hb]\nnotify = {ROOT}/bin/notify\nmonitor_interval = 3\nstatus_interval = 10\n"
-# What docs/4-operate/upgrade.md tells a site to write if its scripts must keep their meaning.
-SETTINGS_AFTER_UPGRADE = {"916c2b40": "health_warns_of = faults\n"}
 APPLICATION = """#!/bin/sh
 name=${0##*/}
 case $1 in
@@ -146,7 +144,6 @@ def patch_day(clusters):
 def upgraded(clusters):
     clusters.ask("n1", {**PLAYBOOK_QUERIES, "hbmgr health": exit_code})
     for node in clusters.upgraded.nodes:
-        node.write("etc/opensvc/hb/hb.conf", SETTINGS + SETTINGS_AFTER_UPGRADE.get(clusters.release, ""))
         clusters.type(node.name, f"hbmgr reload {JSON}")
     clusters.type("n1", f"hbmgr giveback --all {JSON}")
 

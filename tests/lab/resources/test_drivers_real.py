@@ -55,6 +55,11 @@ class Peer:
             finally:
                 assert libc.setns(own.fileno(), CLONE_NEWNET) == 0, os.strerror(ctypes.get_errno())
 
+    def learn_wrong_neighbour(self, address):
+        self.sh(
+            "ip", "neigh", "replace", address, "lladdr", "02:00:00:00:00:99", "dev", "eth1", "nud", "stale"
+        )
+
     def neighbour(self, address):
         """The hardware address that the peer's kernel knows for an address; "" when none."""
         found = re.search(r"lladdr (\S+)", self.sh("ip", "neigh", "show", address, "dev", "eth1"))
@@ -78,18 +83,7 @@ def scenario_address(work):
     with two_nodes() as peer:
         sh("ip", "addr", "add", "10.9.0.1/24", "dev", "eth1")
         peer.sh("ip", "addr", "add", "10.9.0.2/24", "dev", "eth1")
-        peer.sh(
-            "ip",
-            "neigh",
-            "replace",
-            "10.9.0.50",
-            "lladdr",
-            "02:00:00:00:00:99",
-            "dev",
-            "eth1",
-            "nud",
-            "stale",
-        )
+        peer.learn_wrong_neighbour("10.9.0.50")
         sniffer = peer.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(0x0806))
         with sniffer:
             sniffer.settimeout(DEADLINE_S)
@@ -175,18 +169,7 @@ def scenario_address_six(work):
         sh("ip", "addr", "add", "fd00:9::1/64", "dev", "eth1")
         sh("ip", "-6", "route", "add", "default", "via", "fd00:9::99", "dev", "eth1")
         peer.sh("ip", "addr", "add", "fd00:9::2/64", "dev", "eth1")
-        peer.sh(
-            "ip",
-            "neigh",
-            "replace",
-            "fd00:9::50",
-            "lladdr",
-            "02:00:00:00:00:99",
-            "dev",
-            "eth1",
-            "nud",
-            "stale",
-        )
+        peer.learn_wrong_neighbour("fd00:9::50")
         made = Made("ip.host", "ip#1", work, ipname="fd00:9::50", ipdev="eth1", netmask="64")
         assert made.start()[0] == "ip addr add fd00:9::50/64 dev eth1 preferred_lft 0"
         assert " src fd00:9::1 " in sh("ip", "-6", "route", "get", "fd00:8::1")
@@ -202,18 +185,7 @@ def scenario_announce_again(work):
         peer.sh("ip", "addr", "add", "10.9.0.2/24", "dev", "eth1")
         made = Made("ip.host", "ip#1", work, ipname="10.9.0.50", ipdev="eth1")
         made.start()
-        peer.sh(
-            "ip",
-            "neigh",
-            "replace",
-            "10.9.0.50",
-            "lladdr",
-            "02:00:00:00:00:99",
-            "dev",
-            "eth1",
-            "nud",
-            "stale",
-        )
+        peer.learn_wrong_neighbour("10.9.0.50")
         # the kernel keeps a changed entry for a second before an announcement may change it again
         peer.sh("sysctl", "-qw", "net.ipv4.neigh.eth1.locktime=0")
         made.resource.announce()

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.lab.lab_config import ProbeService
+from tests.lab.lease_scene import ready
 
 pytestmark = pytest.mark.lab
 
@@ -16,9 +16,7 @@ def alarms(node):
 @pytest.mark.nightly
 @pytest.mark.any_agent
 def test_briefly_invalid_service_file_does_not_disturb_running_service(lab):
-    lab.configure(TIMEOUT_S, [ProbeService("web")])
-    lab.start_daemons()
-    lab.hand_over("web")
+    ready(lab, TIMEOUT_S)
     n1, n2 = lab.nodes
     suffix = n1.service_file("web").suffix
     path = f"etc/opensvc/web{suffix}"

@@ -7,6 +7,7 @@ import pytest
 from opensvc_hb.linux.hangs.check_record import CheckRecord
 from opensvc_hb.linux.hangs.judgement import PATIENCE_S
 from tests.lab.lab_config import ProbeService
+from tests.lab.lease_scene import ready
 from tests.lab.programs import stalling_server
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly]
@@ -53,9 +54,7 @@ def test_each_stalled_port_is_reported_and_only_a_monitored_server_that_hangs_is
         f"[app#{port}]\ntype = simple\nstart = {command}\n{keywords}"
         for port, (command, keywords, _request) in SERVERS.items()
     ]
-    lab.configure(20.0, [ProbeService("web", more="\n".join(sections))])
-    lab.start_daemons()
-    lab.hand_over("web")
+    ready(lab, 20.0, ProbeService("web", more="\n".join(sections)))
     n1 = lab.node("n1")
     lab.wait(lambda: server_pids(n1).keys() == SERVERS.keys(), "all servers run")
     first_pids = server_pids(n1)
@@ -79,9 +78,7 @@ def test_server_that_is_too_full_for_its_scripts_status_is_restarted_only_once_i
     script.write_text(ASKING_SCRIPT)
     script.chmod(0o755)
     section = f"[app#2]\nscript = {script}\nstart = 1\nstop = 1\ncheck = 1\n"
-    lab.configure(20.0, [ProbeService("web", more=section)])
-    lab.start_daemons()
-    lab.hand_over("web")
+    ready(lab, 20.0, ProbeService("web", more=section))
     n1 = lab.node("n1")
     record = CheckRecord(str(n1.root / "run/opensvc"), "web", "app#2")
     first_pid = server_pids(n1)[7001]

@@ -8,6 +8,7 @@ import pytest
 from opensvc_hb.errors import ExitCode
 from opensvc_hb.linux.kernel_files import text_of
 from tests.lab.lab_config import ProbeService
+from tests.lab.lease_scene import ready
 from tests.lab.programs import stalling_server
 
 pytestmark = pytest.mark.lab
@@ -43,9 +44,7 @@ def texts(lab, node, rule):
 @pytest.mark.main_promise
 @pytest.mark.any_agent
 def test_an_application_that_dies_is_restarted_where_it_ran(lab):
-    lab.configure(TIMEOUT_S, [watched(restarts=2)], more=PACE)
-    lab.start_daemons()
-    lab.hand_over("web")
+    ready(lab, TIMEOUT_S, watched(restarts=2), more=PACE)
     kill_application(lab, "n1")
     lab.wait(lambda: len(lab.spans("web")) == 2 and lab.living("web"), "web lives again")
     assert [span.node for span in lab.spans("web")] == ["n1", "n1"]
@@ -63,9 +62,7 @@ def test_program_without_a_check_is_left_to_a_person_each_time_and_restarted_aft
     script.write_text(HAND_SCRIPT.format(server=server))
     script.chmod(0o755)
     section = f"[app#2]\nscript = {script}\nstart = 1\nstop = 1\n"
-    lab.configure(TIMEOUT_S, [ProbeService("web", more=section)], more=PACE)
-    lab.start_daemons()
-    lab.hand_over("web")
+    ready(lab, TIMEOUT_S, ProbeService("web", more=section), more=PACE)
     n1 = lab.node("n1")
     record = n1.root / "run/opensvc/web.app#2.ports"
 
@@ -95,9 +92,7 @@ def test_program_without_a_check_is_left_to_a_person_each_time_and_restarted_aft
 @pytest.mark.nightly
 @pytest.mark.any_agent
 def test_failed_application_with_no_restarts_allowed_moves_and_its_old_node_is_a_spare(lab):
-    lab.configure(TIMEOUT_S, [watched(restarts=0)], more=PACE)
-    lab.start_daemons()
-    lab.hand_over("web")
+    ready(lab, TIMEOUT_S, watched(restarts=0), more=PACE)
     kill_application(lab, "n1")
     lab.wait_state("n2", "web", "STARTED")
     both = {"n1": "STOPPED", "n2": "STARTED"}
@@ -111,9 +106,7 @@ def test_failed_application_with_no_restarts_allowed_moves_and_its_old_node_is_a
 @pytest.mark.nightly
 @pytest.mark.any_agent
 def test_failed_service_stays_with_alarm_while_other_node_is_frozen(lab):
-    lab.configure(TIMEOUT_S, [watched(restarts=0)], more=PACE)
-    lab.start_daemons()
-    lab.hand_over("web")
+    ready(lab, TIMEOUT_S, watched(restarts=0), more=PACE)
     n1, n2 = lab.nodes
     n2.hbmgr("freeze-stop", "web").check()
     lab.wait(lambda: n1.states("web")["n2"] == "FROZEN_STOP", "n1 hears it")
@@ -132,9 +125,7 @@ def test_failed_service_stays_with_alarm_while_other_node_is_frozen(lab):
 def test_move_fails_if_the_application_dies_two_seconds_after_its_start(lab, command, operator):
     start = "/bin/sh -c 'test -e /run/broken && exec sleep 2 || exec sleep 1000'"
     dying = f"[app#2]\ntype = simple\nstart = {start}\nmonitor = true\nrestart = 2\n"
-    lab.configure(TIMEOUT_S, [ProbeService("web", more=dying)])
-    lab.start_daemons()
-    lab.hand_over("web")
+    ready(lab, TIMEOUT_S, ProbeService("web", more=dying))
     lab.node("n2").run(["touch", "/run/broken"]).check()
     words = ["switch", "web", "--to", "n2"] if command == "switch" else ["drill", "web", "--yes"]
     result = lab.node(operator).hbmgr(*words)
@@ -146,9 +137,7 @@ def test_move_fails_if_the_application_dies_two_seconds_after_its_start(lab, com
 
 @pytest.mark.nightly
 def test_resource_monitor_command_has_the_daemon_probe_the_service(lab):
-    lab.configure(TIMEOUT_S, [watched(restarts=1)], more="monitor_interval = 3600\n")
-    lab.start_daemons()
-    lab.hand_over("web")
+    ready(lab, TIMEOUT_S, watched(restarts=1), more="monitor_interval = 3600\n")
     n1 = lab.node("n1")
     quiet = n1.svcmgr("-s", "web", "resource", "monitor").check()
     assert quiet.out + quiet.err == ""
@@ -182,9 +171,7 @@ def test_stop_by_the_start_script_is_an_order(lab):
 def test_stop_through_the_agent_is_an_order_that_outlasts_the_daemon(lab, selection):
     if not selection and lab.by_hand != "--cluster":
         selection = ("--rid", "app")  # with agent 2.1, a whole stop is `hbmgr off`
-    lab.configure(TIMEOUT_S, [watched(restarts=2)], more=PACE)
-    lab.start_daemons()
-    lab.hand_over("web")
+    ready(lab, TIMEOUT_S, watched(restarts=2), more=PACE)
     n1 = lab.node("n1")
     lab.wait(lambda: "app#1" in n1.hbmgr("status", "web").out, "the monitor has seen it")
     n1.agent("web", "stop", *selection, lab.by_hand).check()
@@ -204,9 +191,7 @@ def test_stop_through_the_agent_is_an_order_that_outlasts_the_daemon(lab, select
 @pytest.mark.any_agent
 def test_service_moves_to_node_whose_network_interface_has_carrier(lab):
     address = "[ip#1]\nipname = 10.101.0.50\nipdev = eth1\nnetmask = 24\nmonitor = true\n"
-    lab.configure(TIMEOUT_S, [ProbeService("web", more=address)], more=PACE)
-    lab.start_daemons()
-    lab.hand_over("web")
+    ready(lab, TIMEOUT_S, ProbeService("web", more=address), more=PACE)
     n1, n2 = lab.nodes
     lab.cut("n1", "eth1")
     lab.wait_state("n2", "web", "STARTED")
@@ -225,9 +210,7 @@ def test_address_without_link_is_not_restarted_before_its_service_moves(lab):
     """A restart brings no cable back."""
     address = "[ip#1]\nipname = 10.101.0.50\nipdev = eth1\nnetmask = 24\nmonitor = true\n"
     address += "restart = 1\nready_timeout = 8\n"
-    lab.configure(TIMEOUT_S, [ProbeService("web", more=address)], more=PACE)
-    lab.start_daemons()
-    lab.hand_over("web")
+    ready(lab, TIMEOUT_S, ProbeService("web", more=address), more=PACE)
     assert lab.node("n1").status()["lease"]["needed"]
     lab.cut("n1", "eth1")
     lab.wait_state("n2", "web", "STARTED")
@@ -239,9 +222,7 @@ def test_address_without_link_is_not_restarted_before_its_service_moves(lab):
 def start_with_rare_checks(lab):
     """Start `web` with an address on eth1; no periodic check comes before the test ends."""
     address = "[ip#1]\nipname = 10.101.0.50\nipdev = eth1\nnetmask = 24\n"
-    lab.configure(TIMEOUT_S, [ProbeService("web", more=address)], more="status_interval = 3600\n")
-    lab.start_daemons()
-    lab.hand_over("web")
+    ready(lab, TIMEOUT_S, ProbeService("web", more=address), more="status_interval = 3600\n")
 
 
 @pytest.mark.nightly
@@ -249,9 +230,7 @@ def test_lost_link_waits_only_as_long_as_a_move_takes(lab):
     """The kernel's event and the spare's answer are enough: no periodic check comes in time."""
     address = "[ip#1]\nipname = 10.101.0.50\nipdev = eth1\nnetmask = 24\n"
     pace = "status_interval = 3600\nmonitor_interval = 3600\n"
-    lab.configure(2 * TIMEOUT_S, [ProbeService("web", more=address)], more=pace)
-    lab.start_daemons()
-    lab.hand_over("web")
+    ready(lab, 2 * TIMEOUT_S, ProbeService("web", more=address), more=pace)
     n2 = lab.node("n2")
     n2.hbmgr("switch", "web", "--to", "n2").check()
     settled_at = time.monotonic() + 2 * TIMEOUT_S
@@ -306,9 +285,7 @@ def test_switch_is_refused_if_the_link_of_the_spare_node_has_returned_only_brief
 def test_hold_off_and_on_work_on_either_node_while_an_address_waits_for_the_link(lab, operator):
     address = "[ip#1]\nipname = 10.101.0.50\nipdev = eth1\nnetmask = 24\nmonitor = true\n"
     address += "restart = 5\nready_timeout = 600\n"
-    lab.configure(TIMEOUT_S, [ProbeService("web", more=address)], more=PACE)
-    lab.start_daemons()
-    lab.hand_over("web")
+    ready(lab, TIMEOUT_S, ProbeService("web", more=address), more=PACE)
     node = lab.node(operator)
     lab.cut("n1", "eth1")
     lab.wait(lambda: texts(lab, "n1", "M20"), "the address waits")
@@ -325,9 +302,7 @@ def test_hold_off_and_on_work_on_either_node_while_an_address_waits_for_the_link
 def test_retry_fails_while_the_address_has_no_link(lab):
     """Nothing can be started, and users still do not reach the service."""
     address = "[ip#1]\nipname = 10.101.0.50\nipdev = eth1\nnetmask = 24\nmonitor = false\n"
-    lab.configure(TIMEOUT_S, [ProbeService("web", more=address)])
-    lab.start_daemons()
-    lab.hand_over("web")
+    ready(lab, TIMEOUT_S, ProbeService("web", more=address))
     lab.cut("n1", "eth1")
     lab.wait(lambda: texts(lab, "n1", "O9"), "n1 has noticed the cut")
     for node in lab.nodes:
@@ -342,13 +317,12 @@ def test_retry_fails_while_the_address_has_no_link(lab):
 def test_removed_address_is_restored_without_a_periodic_check(lab):
     """networkd and NetworkManager remove it at each of their restarts."""
     address = "[ip#1]\nipname = 10.101.0.50\nipdev = eth1\nnetmask = 24\nmonitor = true\nrestart = 2\n"
-    lab.configure(
+    ready(
+        lab,
         TIMEOUT_S,
-        [ProbeService("web", more=address)],
+        ProbeService("web", more=address),
         more="monitor_interval = 3600\nstatus_interval = 3600\n",
     )
-    lab.start_daemons()
-    lab.hand_over("web")
     n1 = lab.node("n1")
     for count in (1, 2, 3):
         n1.run(["ip", "address", "flush", "to", "10.101.0.50/32"]).check()

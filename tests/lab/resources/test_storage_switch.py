@@ -3,6 +3,7 @@
 import pytest
 
 from tests.lab.lab_config import ProbeService
+from tests.lab.lease_scene import ready
 
 pytestmark = pytest.mark.lab
 
@@ -15,9 +16,7 @@ def test_switch_unmounts_file_system_despite_bind_mounts_and_containers_using_it
     n1, n2 = lab.nodes
     for node in lab.nodes:
         node.shell("mkdir /srv/real /srv/elsewhere; ln -s real /srv/link").check()
-    lab.configure(TIMEOUT_S, [web])
-    lab.start_daemons()
-    lab.hand_over("web")
+    ready(lab, TIMEOUT_S, web)
     n1.shell("mkdir /srv/link/www; mount --bind /srv/link/www /srv/elsewhere").check()
     container = n1.spawn(["unshare", "--mount", "--propagation", "private", "sleep", "600"])
     mounted = "cat /proc/*/mountinfo | grep -c ' ext4 /dev/loop'"

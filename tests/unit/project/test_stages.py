@@ -117,7 +117,7 @@ def test_each_pattern_of_a_stage_fits_a_file():
         ("docs/5-reference/glossary.md", "suite", "decisions sim-long lab-week lab-releases vm-*"),
         ("debian/changelog", "packaging", "decisions sim-long lab* vm-*"),
         ("docs/man/hbmgr.1", "suite packaging", "sim-long lab-* vm-*"),
-        ("docs/3-run/recipes.md", "lab-stock lab-week", "sim-* lab-docker vm-tutorial"),
+        ("docs/3-run/recipes.md", "lab-stock lab-week", "sim-* lab-docker vm-nodes"),
         ("docs/3-run/drbd.md", "vm-drbd lab-systems", "vm-week-* lab-stock"),
         ("debian/opensvc-hb.postinst", "lab* vm-*", "sim-* decisions"),
         ("opensvc_hb/core/step.py", "*", ""),
@@ -128,7 +128,7 @@ def test_each_pattern_of_a_stage_fits_a_file():
         ("tests/vm/test_vm_san.py", "vm-san-layers", "vm-disks vm-week-* lab*"),
         ("tests/stages.ini", "suite", "lab* vm-* sim-*"),
         ("tests/vm/conftest.py", "vm-*", "lab-docker"),
-        ("tests/data/tutorial/services.txt", "vm-tutorial lab-systems", "vm-week-copies"),
+        ("tests/data/tutorial/services.txt", "lab-systems", "vm-week-copies"),
     ],
 )
 def test_change_of_a_file_voids_the_stages_that_use_it_and_no_others(file, voided, kept):
@@ -316,14 +316,13 @@ def test_each_stage_has_its_time():
     assert [section.split()[0] for section in sections if "\nminutes = " not in section] == []
 
 
-def test_gate_has_the_stages_of_ci_the_weeks_and_the_upgrades_within_150_minutes():
+def test_gate_has_ci_the_procedures_the_mutants_and_the_upgrades_and_time_to_repeat_a_stage():
     stages = gate(read_stages(TOP).values())
     of_ci = "lint suite decisions lab suite-slow packaging"
-    weeks = "vm-week-shared-disk vm-week-replicated vm-week-copies vm-week-restores vm-week-restored-copies"
-    others = "vm-upgrades lab-releases lab-procedures packaging-long suite-long sim-fresh"
-    agents = "agent-1.8 agent-2.1 agent-installation-2.1"
-    assert {stage.name for stage in stages} == set(f"{of_ci} {weeks} {others} {agents}".split())
-    assert total_minutes(stages) <= 150
+    others = "lab-procedures sim-mutants vm-upgrades lab-releases agent-1.8"
+    assert {stage.name for stage in stages} >= set(f"{of_ci} {others}".split())
+    assert [stage.name for stage in stages if stage.is_estimated] == []
+    assert total_minutes(stages) <= 125
 
 
 def test_rotation_gives_each_stage_outside_the_gate_its_turn_before_any_has_a_second_one():

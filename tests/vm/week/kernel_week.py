@@ -161,20 +161,19 @@ class KernelWeek(BaseWeek):
         time.sleep(seconds)
         node.resume()
 
-    def pause_beyond_takeover(self, stops_clock: bool = False) -> None:
+    def pause_beyond_takeover(self) -> None:
         node = self.active
-        pause, wake = (node.suspend, node.go_on) if stops_clock else (node.pause, node.resume)
         boots = node.boots
 
         def has_given_up() -> bool:
             return node.boots > boots or node.known_states(self.bed.service).get(node.name) == "STOPPED"
 
         with self.watch.excusing(node.name):
-            pause()
+            node.pause()
             self.wait_until_moved()
             self.wait_until_served(3.0)
             with self._forbidding_writes():
-                wake()
+                node.resume()
                 node.wait_for(has_given_up, "it is reset, or has stopped the service", WAKING_LIMIT_S)
 
     def _forbidding_writes(self) -> contextlib.AbstractContextManager:
