@@ -29,10 +29,7 @@ PLUGIN = ("docker compose version", (0, "", ""))
 
 def of(service, **more):
     """The labels of a container of the project."""
-    return {
-        **OWN,
-        **{f"com.docker.compose.{key}": text for key, text in {"service": service, **more}.items()},
-    }
+    return OWN | {f"com.docker.compose.{key}": text for key, text in {"service": service, **more}.items()}
 
 
 def call(file, words, options=""):
@@ -44,6 +41,10 @@ def call(file, words, options=""):
 def config(file, *services, options=""):
     answer = json.dumps({"services": {name: {} for name in services}})
     return call(file, "config --format=json", options), (0, answer, "")
+
+
+def ups(file, create=(0, "", ""), start=(0, "", "")):
+    return [(call(file, "up --no-start"), create), (call(file, "up --detach"), start)]
 
 
 @pytest.fixture(autouse=True)
@@ -58,20 +59,13 @@ def shop():
     with short_directory() as top:
         file = top / "compose.yaml"
         file.write_text("services: {}\n")
-        engine = FakeEngine(
-            top / "docker.sock",
-            [
-                FakeContainer(
-                    "web",
-                    1,
-                    state="exited",
-                    labels=of("web", depends_on="db:service_started:false"),
-                    policy="always",
-                ),
-                FakeContainer("db", 2, state="exited", labels=of("db")),
-                FakeContainer("other", 3, labels={"com.docker.compose.project": "else"}),
-            ],
-        )
+        needs_db = of("web", depends_on="db:service_started:false")
+        containers = [
+            FakeContainer("web", 1, state="exited", labels=needs_db, policy="always"),
+            FakeContainer("db", 2, state="exited", labels=of("db")),
+            FakeContainer("other", 3, labels={"com.docker.compose.project": "else"}),
+        ]
+        engine = FakeEngine(top / "docker.sock", containers)
         kind = driver("container.compose")
 
         def make(transcript=(), **written):
@@ -216,14 +210,7 @@ def test_start_removes_restart_policies_before_containers_run(shop):
         engine.named("web").state = engine.named("db").state = "running"
         return 0, "", ""
 
-    resource = make(
-        [
-            PLUGIN,
-            config(file, "web", "db"),
-            (call(file, "up --no-start"), (0, "", "")),
-            (call(file, "up --detach"), up),
-        ]
-    )
+    resource = make([PLUGIN, config(file, "web", "db"), *ups(file, start=up)])
     resource.start()
     assert resource.activated
     assert resource.holds() == (Holding(HoldingKind.PROJECT, "svc1-1"),)
@@ -246,15 +233,8 @@ def test_container_of_renamed_compose_service_is_removed_before_start(shop, why)
         engine.containers.append(FakeContainer("web", 4, labels=of("site")))
         return 0, "", ""
 
-    resource = make(
-        [
-            PLUGIN,
-            config(file, "site"),
-            config(file, "site", *["db"] * (why == "another profile"), options="--profile=* "),
-            (call(file, "up --no-start"), create),
-            (call(file, "up --detach"), (0, "", "")),
-        ]
-    )
+    of_all_profiles = config(file, "site", *["db"] * (why == "another profile"), options="--profile=* ")
+    resource = make([PLUGIN, config(file, "site"), of_all_profiles, *ups(file, create)])
     resource.start()
     assert resource.activated
     assert [it for it in engine.requests if it.startswith("DELETE")] == [f"DELETE /containers/{web.id}"]
@@ -287,14 +267,6 @@ def test_stop_works_without_compose_file(shop):
     assert engine.named("db").state == "exited"
     with pytest.raises(ActionError, match="does not exist"):
         make().start()
-
-
-def test_container_is_stopped_with_stop_signal_of_its_image(shop):
-    engine, make, _ = shop
-    engine.named("web").state = "running"
-    engine.named("web").stop_signal = "SIGRTMIN+3"
-    make().stop()
-    assert engine.named("web").signals == ["SIGRTMIN+3"]
 
 
 def test_running_containers_are_found_from_files_without_docker_daemon(shop, monkeypatch, tmp_path):
@@ -340,17 +312,20 @@ def test_each_run_of_a_container_gets_one_stop_signal(shop, monkeypatch):
         ("SIGRTMIN+3", 37, False),
         ("2", 2, False),
         ("INT", 15, True),
+        ("SIGRTMIN+3", None, True),
         ("TERM", 1, True),
     ],
 )
-def test_stop_signal_that_somebody_else_has_sent_is_not_repeated(shop, stop_signal, earlier, is_sent):
+def test_container_gets_the_stop_signal_of_its_image_unless_somebody_has_sent_it(
+    shop, stop_signal, earlier, is_sent
+):
     engine, make, _ = shop
     web = engine.named("web")
     web.state = "running"
     web.stop_signal = stop_signal
     web.earlier_signal = earlier
     make().managed.order_stop()
-    assert bool(web.signals) is is_sent
+    assert web.signals == [stop_signal] * is_sent
 
 
 def test_grace_period_of_a_database_follows_that_of_its_application(shop):
@@ -382,8 +357,7 @@ def test_start_restarts_an_application_that_exits_until_its_database_answers(sho
             web.exit_code = code
 
     clock.on_sleep = exit_without_database
-    starts = [(call(file, "up --no-start"), (0, "", "")), (call(file, "up --detach"), up)]
-    resource = make([PLUGIN, config(file, "web", "db", "job"), *starts])
+    resource = make([PLUGIN, config(file, "web", "db", "job"), *ups(file, start=up)])
     resource.ready_limit_s = 60
     if database_s < 60 or code == 0:
         resource.start()

@@ -132,18 +132,14 @@ def made(name, tmp_path):
 
 
 @pytest.mark.parametrize("name", NAMES)
-def test_every_driver_declares_its_resource_group_sections_and_types(name):
+def test_every_driver_declares_its_group_sections_types_and_keywords(name):
     kind = driver(name)
     assert issubclass(kind, Resource)
     assert kind.group == name.partition(".")[0]
     assert kind.type_name.partition(".")[0] == kind.group
     assert kind.sections or name == "disk.scsireserv", "the agent makes that one beside another resource"
     assert all(text == text.lower() for text in (*kind.types, *kind.sections))
-
-
-@pytest.mark.parametrize("name", NAMES)
-def test_every_driver_keyword_has_unique_name_and_description(name):
-    kind = driver(name)
+    assert kind.held is not Resource.held
     names = [keyword.name for keyword in kind.keywords]
     assert len(set(names)) == len(names)
     for keyword in kind.keywords:
@@ -156,17 +152,12 @@ def test_every_driver_keyword_has_unique_name_and_description(name):
 
 
 @pytest.mark.parametrize("name", NAMES)
-def test_resource_label_and_sort_order_are_computed_without_system_access(name, tmp_path):
+def test_label_order_status_and_holdings_of_a_down_resource_have_no_side_effects(name, tmp_path):
     resource, recorder = made(name, tmp_path)
     assert resource.label
     assert "\n" not in resource.label
     assert sorted([resource.sort_key, resource.sort_key])
-    assert recorder.lines == []
-
-
-@pytest.mark.parametrize("name", NAMES)
-def test_status_check_of_every_driver_has_no_side_effects(name, tmp_path):
-    resource, recorder = made(name, tmp_path)
+    assert resource.held() == ()
     first = resource.status()
     messages = list(resource.messages)
     assert isinstance(first, Status)
@@ -186,18 +177,6 @@ def test_stop_of_down_resource_succeeds_without_running_external_programs(name, 
     assert recorder.ran == []
 
 
-@pytest.mark.parametrize("name", NAMES)
-def test_every_driver_implements_its_own_check_for_active_resources(name):
-    assert driver(name).held is not Resource.held
-
-
-@pytest.mark.parametrize("name", NAMES)
-def test_down_resource_reports_nothing_active(name, tmp_path):
-    resource, recorder = made(name, tmp_path)
-    assert resource.held() == ()
-    assert recorder.lines == []
-
-
 @pytest.mark.parametrize("name", CANNOT_START)
 def test_start_that_cannot_succeed_gives_one_line_error_in_every_driver(name, tmp_path):
     resource, _ = made(name, tmp_path)
@@ -208,15 +187,9 @@ def test_start_that_cannot_succeed_gives_one_line_error_in_every_driver(name, tm
     assert not resource.activated
 
 
-def test_helper_modules_define_no_driver():
-    shared = [p for p in (DRIVERS / "resource").glob("*/_[!_]*.py") if p.parent.name in OURS]
-    assert shared, "the fs and ip drivers share code"
-
-
-@pytest.mark.parametrize("name", NAMES)
-def test_drivers_import_only_the_public_resource_interface_of_our_package(name):
-    group = name.partition(".")[0]
-    for path in [*(DRIVERS / "resource" / group).glob("*.py"), *(DRIVERS / "resource").glob("_*.py")]:
+def test_drivers_import_only_the_public_resource_interface_of_our_package():
+    top = DRIVERS / "resource"
+    for path in [*(path for group in OURS for path in (top / group).glob("*.py")), *top.glob("_*.py")]:
         imported = re.findall(r"^\s*(?:from|import) (opensvc_hb[\w.]*)", path.read_text(), re.MULTILINE)
         allowed = ("opensvc_hb.agent.resource", "opensvc_hb.linux", "opensvc_hb.node.state_file")
         assert all(name.startswith(allowed) for name in imported), path

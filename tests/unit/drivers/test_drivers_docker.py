@@ -1,4 +1,4 @@
-"""The docker driver against a fake daemon: statuses, labels, messages, start and stop."""
+"""The docker driver against a fake daemon: status, start and stop, changed definitions, and findings."""
 
 import contextlib
 import itertools
@@ -6,6 +6,7 @@ import os
 import socket
 import subprocess
 import sys
+import threading
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -13,7 +14,9 @@ import pytest
 
 from opensvc_hb.agent.resource import ActionError, Cause, Occasion, Status
 from opensvc_hb.core.queries.health import HARMLESS_STATUSES
+from opensvc_hb.linux.containers.start_obstacles import Port, published_ports
 from opensvc_hb.linux.kernel_files import command_line
+from opensvc_hb.linux.process.table import Process
 from opensvc_hb.linux.tracking.started_flag import set_started
 from opensvc_hb.node.paths import Root
 from tests.unit.docker_service import DATA, FileSystem, Service, engine, label, named
@@ -28,6 +31,24 @@ def top():
         yield path
 
 
+def expect_create(service, asked, words, status=0):
+    """Let the client create the container, or fail."""
+
+    def create():
+        if status == 0:
+            asked.containers.append(named(2, state="created"))
+            asked.containers[-1].name = "svc1.container.1"
+        return status, "", "no such thing" if status else ""
+
+    begin = f"docker -H unix://{service.socket} create -t -i --name=svc1.container.1 {label(service)}"
+    service.recorder.transcript.append((f"{begin} {words}", create))
+
+
+def silent_engine(service):
+    service.first.query_limit_s = service.first.silent_limit_s = 0.1
+    return contextlib.closing(SilentEngine(service.socket))
+
+
 # -- status ------------------------------------------------------------------------------
 
 
@@ -39,30 +60,22 @@ def test_container_is_down_with_reason_when_docker_daemon_is_not_running(top, pr
     assert service.first.label == "624a72289d96"
 
 
-@pytest.mark.parametrize("private", [True, False])
-def test_running_container_is_up_and_its_status_label_shows_its_id(top, private):
-    service = Service(top, private=private, run_image=image_id(1)[:12])
-    with engine(service, named(1)):
-        assert service.first.status() is Status.UP
-    assert service.first.messages == []
-    assert service.first.label == "111111111111@opensvc/busybox:date"
-
-
-def test_status_label_shows_image_name_as_configured(top):
-    for text, tags, expected in [
-        ("opensvc/busybox:date", ("opensvc/busybox:date",), "111111111111@opensvc/busybox:date"),
-        (image_id(1)[:12], (), f"111111111111@{image_id(1)[:12]}"),
-        ("registry", ("registry:latest",), "111111111111@registry:latest"),
-    ]:
-        service = Service(top, run_image=text)
-        with engine(service, named(1), images=[tags]):
-            service.first.status()
-            assert service.first.label == expected
-    service = Service(top, count=2)
-    with engine(service, named(1)):
-        assert service.containers[1].status() is Status.DOWN
-    assert service.containers[1].messages == ["can not find container id"]
-    assert service.containers[1].label == "opensvc/busybox:date"
+@pytest.mark.parametrize(
+    ("private", "image", "tags", "shown"),
+    [
+        (True, image_id(1)[:12], ("opensvc/busybox:date",), "opensvc/busybox:date"),
+        (False, image_id(1)[:12], (), image_id(1)[:12]),
+        (False, "opensvc/busybox:date", ("opensvc/busybox:date",), "opensvc/busybox:date"),
+        (False, "registry", ("registry:latest",), "registry:latest"),
+    ],
+)
+def test_label_of_a_running_container_shows_its_id_and_its_image(top, private, image, tags, shown):
+    service = Service(top, count=2, private=private, run_image=image)
+    first, absent = service.containers
+    with engine(service, named(1), images=[tags]):
+        assert (first.status(), first.messages, first.label) == (Status.UP, [], f"111111111111@{shown}")
+        assert (absent.status(), absent.messages) == (Status.DOWN, ["can not find container id"])
+    assert absent.label == shown
 
 
 @pytest.mark.parametrize(
@@ -140,13 +153,15 @@ def test_container_restart_policies_give_only_one_warning(top):
         assert shared.first.status() is Status.UP, "the system's daemon has others' containers"
 
 
-@pytest.mark.parametrize("state", ["running", "exited"])
-def test_system_docker_daemon_is_kept_from_restarting_container_of_service(top, state):
+@pytest.mark.parametrize(
+    ("state", "action"), [("running", "start"), ("exited", "stop"), ("running", "protect")]
+)
+def test_system_docker_daemon_is_kept_from_restarting_container_of_service(top, state, action):
+    """An adopted container has had no start, so `protect` removes its policy."""
     service = Service(top)
     with engine(service, named(1, state=state, policy="always")) as asked:
-        service.first.status()
         assert "docker update --restart=no svc1.container.1" in alarms_of(service.first)[0]
-        (service.first.stop if state == "exited" else service.first.start)()
+        getattr(service.first, action)()
         assert asked.named("svc1.container.1").policy == "no"
 
 
@@ -322,20 +337,13 @@ def test_start_waits_for_busy_docker_daemon(top):
         assert asked.named("svc1.container.1").state == "running"
 
 
-def test_start_does_not_inspect_the_other_containers_of_its_service(top):
+def test_start_inspects_no_other_container_and_no_action_inspects_one_outside_the_service(top):
     """The daemon does not answer for a container while that starts."""
     service = Service(top)
-    with engine(service, named(1, state="exited"), named(2)) as asked:
-        service.first.start()
-        assert asked.named("svc1.container.1").state == "running"
-        assert [request for request in asked.requests if named(2).id in request] == []
-
-
-def test_start_status_and_stop_do_not_inspect_a_container_outside_the_service(top):
-    service = Service(top)
     stranger = FakeContainer("stranger", 9)
-    with engine(service, named(1, state="exited"), stranger) as asked:
+    with engine(service, named(1, state="exited"), named(2), stranger) as asked:
         service.first.start()
+        assert [request for request in asked.requests if named(2).id in request] == []
         assert service.first.status() is Status.UP
         service.first.stop()
         assert service.first.held() == ()
@@ -351,22 +359,11 @@ def test_start_leaves_running_container_alone(top):
 
 
 def test_missing_container_is_created_by_docker_client(top):
-    service = Service(
-        top,
-        run_args="-v /srv/a:/a -e 'A=b c' --restart=always -d -p 5000:5000",
-        run_command="sh -c true",
-    )
+    run_args = "-v /srv/a:/a -e 'A=b c' --restart=always -d -p 5000:5000"
+    service = Service(top, run_args=run_args, run_command="sh -c true")
     with engine(service) as asked:
-
-        def create():
-            asked.containers.append(named(1, state="created"))
-            return 0, f"{named(1).id}\n", ""
-
-        argv = (
-            f"docker -H unix://{service.socket} create -t -i --name=svc1.container.1 {label(service)} "
-            "--volume=/srv/a:/a --env=A --publish=5000:5000 opensvc/busybox:date sh -c true"
-        )
-        service.recorder.transcript.append((argv, create))
+        options = "--volume=/srv/a:/a --env=A --publish=5000:5000"
+        expect_create(service, asked, f"{options} opensvc/busybox:date sh -c true")
         service.first.start()
         assert asked.named("svc1.container.1").state == "running"
     assert service.recorder.texts("WARNING") == [
@@ -375,18 +372,12 @@ def test_missing_container_is_created_by_docker_client(top):
 
 
 @pytest.mark.parametrize(("tags", "image"), [(("app:1",), "app:1"), ((), image_id(1)[:12])])
-def test_container_of_image_id_is_created_using_image_tag(top, tags, image):
+def test_image_id_is_found_and_its_container_is_created_by_the_tag(top, tags, image):
     service = Service(top, run_image=image_id(1)[:12])
     with engine(service, images=[tags]) as asked:
-
-        def create():
-            asked.containers.append(named(1, state="created"))
-            return 0, f"{named(1).id}\n", ""
-
-        words = f"create -t -i --name=svc1.container.1 {label(service)} {image}"
-        service.recorder.transcript.append((f"docker -H unix://{service.socket} {words}", create))
+        assert checked(service.first) == ()
+        expect_create(service, asked, image)
         service.first.start()
-    assert service.recorder.transcript == []
 
 
 @pytest.mark.parametrize(("is_conf", "words"), [(False, ("sh -c true",)), (True, ("sh", "-c", "true"))])
@@ -410,11 +401,12 @@ def test_start_fails_if_container_exits_immediately(top, how):
         service.first.start()
 
 
-def test_start_fails_with_message_when_system_docker_daemon_is_down(top):
-    service = Service(top)
+def test_stopped_system_docker_daemon_is_reported_and_fails_a_start(top):
+    resource = Service(top).first
+    assert checked(resource) == ("docker daemon of this node is not running: systemctl enable --now docker",)
     with pytest.raises(ActionError, match=r"^docker daemon is not running$"):
-        service.first.start()
-    assert service.first.activated is False
+        resource.start()
+    assert resource.activated is False
 
 
 def test_private_docker_daemon_is_not_started_while_its_data_directory_is_not_mounted(top):
@@ -464,7 +456,7 @@ def test_wait_for_docker_daemon_polls_slowly_and_tolerates_one_missed_poll(top, 
     assert all(later - earlier >= 1.5 for earlier, later in itertools.pairwise(looks))
 
 
-def test_private_docker_daemon_gets_its_own_socket_data_and_pid_file(top):
+def test_private_docker_daemon_and_its_containerd_use_only_paths_of_the_service(top):
     service = Service(top, private=True)
     own = f"{top}/var/lib/opensvc/svc1"
     daemon = service.first.daemon
@@ -475,11 +467,7 @@ def test_private_docker_daemon_gets_its_own_socket_data_and_pid_file(top):
         *("--config-file", f"{top}/run/opensvc/svc1.docker/daemon.json"),
         *("--ip", "192.0.2.1"),
     )
-
-
-def test_private_containerd_config_uses_only_service_directories(top):
-    service = Service(top, private=True)
-    text = module("container._daemon_paths").configuration(service.first.daemon.paths)
+    text = module("container._daemon_paths").configuration(daemon.paths)
     assert 'root = "/nowhere/data/containerd/daemon"\n' in text
     assert f'state = "{top}/run/opensvc/svc1.docker/containerd/daemon"\n' in text
     assert f'[grpc]\naddress = "{top}/run/opensvc/svc1.docker/containerd/containerd.sock"\n' in text
@@ -511,13 +499,14 @@ def test_too_long_socket_path_prevents_start(top):
 # -- stop --------------------------------------------------------------------------------
 
 
-def test_stop_waits_until_container_is_down(top):
+def test_stop_leaves_the_timeout_to_docker_and_waits_until_container_is_down(top):
     service = Service(top)
-    with engine(service, named(1)) as asked:
+    with engine(service, named(1, stop_timeout=300)) as asked:
         service.first.start()
         del service.recorder.lines[:]
         service.first.stop()
         assert asked.named("svc1.container.1").state == "exited"
+        assert [request.endswith("/stop") for request in asked.requests if "/stop" in request] == [True]
     assert service.recorder.texts() == [
         f"docker -H unix://{service.socket} stop 111111111111",
         "output:\n111111111111\n",
@@ -546,28 +535,16 @@ def test_paused_container_is_unpaused_before_stop(top):
     assert acted == ["unpause", "stop"]
 
 
-def test_stop_kills_private_docker_daemon_that_does_not_answer(top):
-    service = Service(top, private=True)
-    service.first.query_limit_s = service.first.silent_limit_s = 0.1
-    silent = SilentEngine(service.socket)
-    try:
+def test_stop_kills_a_silent_docker_daemon_only_if_it_is_private(top):
+    service = Service(top)
+    with silent_engine(service), pytest.raises(ActionError, match=r"does not answer within 0\.1 s"):
         service.first.stop()
-    finally:
-        silent.close()
+    service = Service(top, private=True)
+    with silent_engine(service):
+        service.first.stop()
     assert service.recorder.texts("WARNING") == [
         "docker daemon does not answer within 0.1 s: it is killed, and its containers with it"
     ]
-
-
-def test_stop_fails_when_system_docker_daemon_does_not_answer(top):
-    service = Service(top)
-    service.first.query_limit_s = service.first.silent_limit_s = 0.1
-    silent = SilentEngine(service.socket)
-    try:
-        with pytest.raises(ActionError, match=r"does not answer within 0\.1 s"):
-            service.first.stop()
-    finally:
-        silent.close()
 
 
 @pytest.mark.parametrize("containers", [(), (named(1, state="exited"),)])
@@ -631,15 +608,6 @@ def test_docker_that_cannot_read_the_image_store_gets_a_remedy(top):
     assert daemon._exit_reason().startswith(f"{line}: if docker_data_dir has containerd's image store, ")
 
 
-def test_adopted_container_loses_its_restart_policy(top):
-    """It has run since before the service existed, so no start has removed the policy."""
-    service = Service(top)
-    container = named(1, policy="always")
-    with engine(service, container):
-        service.first.protect()
-    assert container.policy == "no"
-
-
 @pytest.mark.parametrize(("command", "is_reported"), [("/bin/serve", False), ("/bin/other", True)])
 def test_stopped_container_that_somebody_made_with_another_command_is_a_finding(top, command, is_reported):
     """A takeover would start that container as it is."""
@@ -647,3 +615,226 @@ def test_stopped_container_that_somebody_made_with_another_command_is_a_finding(
     with engine(service, named(1, state="created", command=[command])):
         fixes = [finding.fix for finding in service.first.findings(Occasion.ROUND)]
     assert any(fix.startswith("docker rename svc1.container.1 ") for fix in fixes) is is_reported
+
+
+# -- changed definitions -----------------------------------------------------------------
+
+
+def test_container_of_older_image_is_recreated_at_next_start(top):
+    service = Service(top, run_args="-v /srv/a:/a")
+    volumes = [("volume", "v" * 64, "/no"), ("volume", "ab" * 32, "/data"), ("volume", "cd" * 32, "/a")]
+    mounts = [{"Type": kind, "Name": name, "Destination": place} for kind, name, place in volumes]
+    old = named(1, image=2, state="exited", mounts=mounts)
+    older = named(3, state="exited")
+    older.name = "svc1.container.1.before"
+    with engine(service, old, older, images=[("opensvc/busybox:date",), ("other:1",)]) as asked:
+        kept = f"--volume={'ab' * 32}:/data"
+        expect_create(service, asked, f"--volume=/srv/a:/a {kept} opensvc/busybox:date")
+        service.first.start()
+        assert {container.name: container.state for container in asked.containers} == {
+            "svc1.container.1.before": "exited",
+            "svc1.container.1": "running",
+        }
+        assert old.name == "svc1.container.1.before"
+
+
+def test_changed_run_options_are_detected_by_comparing_container_label(top):
+    for labels, expected in [
+        ({"opensvc.definition": "of before"}, ["run_args or run_command have changed"]),
+        ({}, []),
+        (None, []),
+    ]:
+        service = Service(top, run_args="-e A=b")
+        with engine(service, named(1, labels=labels)):
+            assert service.first.status() is Status.UP
+        assert [message.partition(" since")[0] for message in service.first.messages] == expected
+
+
+@pytest.mark.parametrize(("is_conf", "is_changed"), [(False, False), (True, True)])
+def test_run_command_parsed_differently_after_service_file_rename_counts_as_change(top, is_conf, is_changed):
+    service = Service(top, run_command="httpd -f", is_conf=is_conf)
+    labels = {"opensvc.definition": service.first._definition.digest}
+    with engine(service, named(1, labels=labels, command=["httpd -f"])):
+        assert service.first.status() is Status.UP
+    assert any("run_command have changed" in message for message in service.first.messages) == is_changed
+
+
+def test_error_explains_run_command_that_docker_treats_as_program_name(top):
+    message = 'unable to start container process: exec: "httpd -f": stat httpd -f: no such file or directory'
+    for is_conf, command, is_ours in [
+        (False, "httpd -f", True),
+        (True, "httpd -f", False),
+        (False, "sh", False),
+    ]:
+        definition = Service(top, run_command=command, is_conf=is_conf).first._definition
+        assert definition.explain(message).startswith("run_command is one argument in SVC.env") == is_ours
+        assert definition.explain(message).endswith(message)
+
+
+@pytest.mark.parametrize("case", ["recreate is off", "image is not here"])
+def test_old_container_is_kept_when_it_cannot_or_may_not_be_recreated(top, case):
+    written = {"recreate": "false"} if case == "recreate is off" else {"run_image": "nosuch:1"}
+    service = Service(top, **written)
+    with engine(service, named(1, state="exited", labels={"opensvc.definition": "of before"})) as asked:
+        service.first.start()
+        assert [container.state for container in asked.containers] == ["running"]
+    assert len(service.recorder.texts("WARNING")) == (case == "image is not here")
+
+
+def test_failed_recreation_keeps_old_container(top):
+    service = Service(top)
+    old = named(1, image=2, state="exited")
+    with engine(service, old, images=[("opensvc/busybox:date",), ("other:1",)]) as asked:
+        expect_create(service, asked, "opensvc/busybox:date", status=1)
+        with pytest.raises(ActionError, match="no such thing"):
+            service.first.start()
+    assert old.name == "svc1.container.1"
+
+
+# -- a daemon that cannot be asked -------------------------------------------------------
+
+
+@contextlib.contextmanager
+def stranger(path, answer):
+    """Somebody who answers each question with the same bytes."""
+    path.parent.mkdir(parents=True, exist_ok=True)
+    with socket.socket(socket.AF_UNIX) as listener:
+        listener.bind(str(path))
+        listener.listen()
+
+        def serve():
+            while True:
+                try:
+                    connection, _ = listener.accept()
+                except OSError:
+                    return
+                with connection, contextlib.suppress(OSError):
+                    connection.recv(4096)
+                    connection.sendall(answer)
+
+        thread = threading.Thread(target=serve, daemon=True)
+        thread.start()
+        try:
+            yield
+        finally:
+            listener.shutdown(socket.SHUT_RDWR)
+            thread.join()
+
+
+@pytest.mark.parametrize(
+    ("answer", "reason"),
+    [
+        (b"nonsense\r\n\r\n", "cannot be asked, what it runs is not known: it answers b'nonsense'"),
+        (b"", "cannot be asked, what it runs is not known: it hangs up"),
+        (b"HTTP/1.0 200 OK\r\n\r\n<html>", "cannot be asked, what it runs is not known: Expecting value"),
+        (b'HTTP/1.0 500 Oh\r\n\r\n{"message": "no\\nspace"}', "docker daemon: no space"),
+    ],
+)
+def test_private_daemon_with_errors_is_not_assumed_dead_and_only_a_stop_kills_it(top, answer, reason):
+    service = Service(top, private=True)
+    containerd = top / "run/opensvc/svc1.docker/containerd/containerd.sock"
+    with stranger(service.socket, answer), stranger(containerd, b""):
+        assert service.first.status() is Status.WARN
+        assert reason in service.first.messages[0]
+        with pytest.raises(ActionError) as caught:
+            service.first.start()
+        assert reason in str(caught.value)
+        assert service.recorder.texts("WARNING") == []
+        service.first.stop()
+    assert service.recorder.ran == []
+    (warning,) = service.recorder.texts("WARNING")
+    assert reason in warning
+    assert not service.socket.exists()
+
+
+# -- what is held ------------------------------------------------------------------------
+
+
+def test_nothing_counts_as_active_when_no_docker_process_runs(top):
+    assert Service(top, private=True).first.held() == ()
+    service = Service(top)
+    with engine(service, named(1, state="exited", policy="always")):
+        assert service.first.held() == ()
+
+
+def test_running_container_is_reported_as_still_active(top, monkeypatch):
+    service = Service(top, count=2, private=True)
+    kind = module("container._processes")
+    shim = kind.EngineProcess(kind.Role.SHIM, Process(7, 7, 1, True, 1, "containerd-shim"))
+    monkeypatch.setattr(kind.EngineProcesses, "find", lambda _: (shim,))
+    with engine(service, named(1), named(2, state="exited")) as asked:
+        assert [resource.held() for resource in service.containers] == [("container svc1.container.1",), ()]
+        asked.containers[0].state = "exited"
+        assert [resource.held() for resource in service.containers] == [
+            ("process 7 (containerd-shim) of the docker daemon",),
+            (),
+        ]
+    assert service.containers[1].held() == ("process 7 (containerd-shim) of a docker daemon that is gone",)
+
+
+def test_active_containers_are_unknown_while_docker_daemon_does_not_answer(top, monkeypatch):
+    service = Service(top, private=True)
+    monkeypatch.setattr(module("container._processes").EngineProcesses, "find", lambda _: ("something",))
+    with silent_engine(service), pytest.raises(ActionError, match="does not answer"):
+        service.first.held()
+
+
+# -- what a takeover would lack ----------------------------------------------------------
+
+
+@pytest.mark.slow
+def test_missing_image_gives_warning_with_pull_command(top):
+    service = Service(top, run_image="nosuch:1")
+    for containers, prevents in [((), True), ((named(1, state="exited"),), False)]:
+        with engine(service, *containers):
+            (concern,) = checked(service.first)
+        assert concern == "image nosuch:1 is not on this node: docker pull nosuch:1"
+        assert (concern.keyword, concern.prevents) == ("run_image", prevents)
+    with engine(Service(top), named(1, image=2), images=[("opensvc/busybox:date",)]):
+        assert checked(Service(top).first) == ()
+
+
+@pytest.mark.slow
+def test_published_port_used_by_other_process_gives_warning(top):
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        port = listener.getsockname()[1]
+        service = Service(top, run_args=f"-p {port}:80 -p 80 -p 127.0.0.2:{port}:80")
+        with engine(service, named(1, state="exited")) as asked:
+            (line,) = checked(service.first)
+            assert line.startswith(f"port {port}/tcp is taken by ")
+            assert line.endswith(": end it, or publish another")
+            assert (line.keyword, line.prevents) == ("run_args", True)
+            asked.containers[0].state = "running"
+            assert checked(service.first) == ()
+
+
+def test_published_ports_are_parsed_as_docker_does():
+    words = [
+        "--publish=80",
+        "--publish=8000-8001:80-81/udp",
+        "--publish=[::1]:53:53",
+        "--publish=1.2.3.4::80",
+    ]
+    assert list(published_ports(words, "192.0.2.1")) == [
+        Port("192.0.2.1", 8000, "udp"),
+        Port("192.0.2.1", 8001, "udp"),
+        Port("::1", 53),
+    ]
+
+
+@pytest.mark.slow
+def test_daemon_options_that_dockerd_refuses_give_warning(top):
+    service = Service(top, private=True)
+    service.resources[0].context = service.first.context._replace(nodes=("deb1",))
+    refusal = "Status: unknown flag: --nosuch\nSee 'dockerd --help'., Code: 125\n"
+    service.defaults["docker_daemon_args"] = ("--nosuch",)
+    service.recorder.transcript.append(("dockerd --nosuch --help", (1, "", refusal)))
+    assert checked(service.first) == ("docker_daemon_args are refused by dockerd: unknown flag: --nosuch",)
+
+
+def test_problem_that_would_keep_docker_daemon_from_starting_is_reported_and_blocks_start(top):
+    service = Service(top, private=True)
+    service.defaults["docker_daemon_args"] = ("--config-file=/nowhere/x.json",)
+    expected = "docker daemon: /nowhere/x.json: No such file or directory"
+    assert service.first.may_start() == expected
+    assert expected in checked(service.first)

@@ -13,6 +13,27 @@ VIRSH = "virsh --connect qemu:///system"
 GONE = (1, "", "error: failed to connect to the hypervisor\n")
 
 
+def state(text):
+    return f"{VIRSH} domstate svc1 --reason", (0, f"{text}\n", "")
+
+
+def done(words):
+    return f"{VIRSH} {words}", (0, "", "")
+
+
+def boots(definition):
+    return done(f"define {definition}"), done("start svc1 --force-boot"), state("running (booted)")
+
+
+@pytest.fixture
+def definition(tmp_path):
+    """Libvirt's own file of the machine."""
+    path = tmp_path / "etc/libvirt/qemu/svc1.xml"
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_text("<domain/>")
+    return path
+
+
 @pytest.fixture
 def machine(tmp_path):
     """Makes the resource for a transcript; libvirt's files are below a folder of the test."""
@@ -31,7 +52,7 @@ def machine(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("state", "status"),
+    ("text", "status"),
     [
         ("running", Status.UP),
         ("in shutdown", Status.WARN),
@@ -39,12 +60,9 @@ def machine(tmp_path):
         ("crashed", Status.DOWN),
     ],
 )
-@pytest.mark.parametrize("appended", ["", " since 5 s\nmore: 1"])
-def test_status_follows_libvirt_domain_state(machine, state, status, appended):
-    assert (
-        machine((f"{VIRSH} domstate svc1 --reason", (0, f"{state} (user){appended}\n\n", ""))).status()
-        is status
-    )
+def test_status_follows_libvirt_domain_state(machine, text, status):
+    for appended in ("", " since 5 s\nmore: 1"):
+        assert machine(state(f"{text} (user){appended}\n")).status() is status
 
 
 def test_vm_running_while_libvirtd_is_down_is_not_reported_down(machine, monkeypatch):
@@ -58,19 +76,13 @@ def test_vm_running_while_libvirtd_is_down_is_not_reported_down(machine, monkeyp
 
 def test_vm_unknown_to_libvirt_is_defined_from_xml_file_of_service(machine, tmp_path):
     assert "virsh define" in obstacle_of(machine())
-    off = (f"{VIRSH} domstate svc1 --reason", (0, "shut off\n", ""))
     with pytest.raises(PersonNeededError, match="no machine svc1"):
-        machine(off).start()
+        machine(state("shut off")).start()
     copy = tmp_path / "var/lib/opensvc/svc1.svc1.xml"
     copy.write_text("<domain/>")
     (tmp_path / "etc/libvirt/qemu/autostart/svc1.xml").symlink_to(copy)
-    resource = machine(
-        off,
-        (f"{VIRSH} define {copy}", (0, "", "")),
-        (f"{VIRSH} autostart --disable svc1", (0, "", "")),
-        (f"{VIRSH} start svc1 --force-boot", (0, "", "")),
-        (f"{VIRSH} domstate svc1 --reason", (0, "running\n", "")),
-    )
+    define, *start = boots(copy)
+    resource = machine(state("shut off"), define, done("autostart --disable svc1"), *start)
     resource.start()
     assert resource.activated
 
@@ -82,12 +94,7 @@ def test_each_start_defines_the_machine_from_its_latest_edit(machine, tmp_path, 
         (tmp_path / path).write_text("<domain/>")
         os.utime(tmp_path / path, (1, 1))
     (tmp_path / edited).write_text("<domain>more</domain>")
-    resource = machine(
-        (f"{VIRSH} domstate svc1 --reason", (0, "shut off\n", "")),
-        (f"{VIRSH} define {tmp_path / edited}", (0, "", "")),
-        (f"{VIRSH} start svc1 --force-boot", (0, "", "")),
-        (f"{VIRSH} domstate svc1 --reason", (0, "running\n", "")),
-    )
+    resource = machine(state("shut off"), *boots(tmp_path / edited))
     resource.start()
     assert resource.activated
 
@@ -97,7 +104,7 @@ def test_numeric_vm_name_does_not_select_another_vm(machine, tmp_path):
     number = next(named for named in machine().keywords if named.name == "name").convert("1")
     uuid, other = "b17cfb4a-8ea6-474f-b80c-d5fa6d57f86a", "2466e83b-ac22-4250-bddd-4349ae662965"
     known = (f"{VIRSH} list --all --uuid --name", (0, f"{other} web\n{uuid} 1\n", ""))
-    order = (f"{VIRSH} shutdown {uuid}", (0, "", ""))
+    order = done(f"shutdown {uuid}")
     for transcript in ((known, order), (order,)):
         resource = machine(*transcript)
         resource.options["name"] = number
@@ -106,15 +113,8 @@ def test_numeric_vm_name_does_not_select_another_vm(machine, tmp_path):
 
 
 @pytest.mark.parametrize("reason", [" (migrated)", " (unknown)", ""])
-def test_vm_that_may_have_been_migrated_away_is_not_restarted(machine, tmp_path, reason):
-    (tmp_path / "etc/libvirt/qemu/svc1.xml").write_text("<domain/>")
-    moved = (f"{VIRSH} domstate svc1 --reason", (0, f"shut off{reason}\n", ""))
-    ended = (f"{VIRSH} domstate svc1 --reason", (0, "shut off (shutdown)\n", ""))
-    start = [
-        (f"{VIRSH} define {tmp_path}/etc/libvirt/qemu/svc1.xml", (0, "", "")),
-        (f"{VIRSH} start svc1 --force-boot", (0, "", "")),
-        (f"{VIRSH} domstate svc1 --reason", (0, "running (booted)\n", "")),
-    ]
+def test_vm_that_may_have_been_migrated_away_is_not_restarted(machine, definition, reason):
+    moved, ended, start = state(f"shut off{reason}"), state("shut off (shutdown)"), boots(definition)
     machine(moved, *start).start()  # long ago, before this start
     machine(ended, *start).start()
     with pytest.raises(PersonNeededError, match="hbmgr switch svc1"):
@@ -123,20 +123,15 @@ def test_vm_that_may_have_been_migrated_away_is_not_restarted(machine, tmp_path,
     machine(moved, *start).start()
 
 
+@pytest.mark.usefixtures("definition")
 @pytest.mark.parametrize(
-    ("state", "cause"),
-    [
-        ("shut off (shutdown)", Cause.STOPPED),
-        ("shut off (migrated)", Cause.STOPPED),
-        ("shut off (crashed)", None),
-        ("shut off (destroyed)", None),
-    ],
+    ("reason", "cause"),
+    [("shutdown", Cause.STOPPED), ("migrated", Cause.STOPPED), ("crashed", None), ("destroyed", None)],
 )
-def test_shutdown_and_migration_are_orders_even_after_a_restart_of_libvirt(machine, tmp_path, state, cause):
-    (tmp_path / "etc/libvirt/qemu/svc1.xml").write_text("<domain/>")
+def test_shutdown_and_migration_are_orders_even_after_a_restart_of_libvirt(machine, reason, cause):
     machine().managed.set_started(started=True)
-    for answer in (state, "shut off (unknown)"):
-        resource = machine((f"{VIRSH} domstate svc1 --reason", (0, f"{answer}\n", "")))
+    for each in (reason, "unknown"):
+        resource = machine(state(f"shut off ({each})"))
         assert (resource.status(), resource.cause) == (Status.DOWN, cause)
 
 
@@ -146,17 +141,10 @@ def test_vm_that_was_migrated_with_its_definition_is_not_started(machine):
     assert (resource.status(), resource.cause) == (Status.DOWN, Cause.STOPPED)
 
 
-def test_vm_killed_locally_can_start_again_after_libvirt_restart(machine, tmp_path):
-    (tmp_path / "etc/libvirt/qemu/svc1.xml").write_text("<domain/>")
-    unknown, crashed, running = (
-        (f"{VIRSH} domstate svc1 --reason", (0, f"{state}\n", ""))
-        for state in ("shut off (unknown)", "shut off (crashed)", "running (booted)")
-    )
-    define = (f"{VIRSH} define {tmp_path}/etc/libvirt/qemu/svc1.xml", (0, "", ""))
-    start = (f"{VIRSH} start svc1 --force-boot", (0, "", ""))
-    machine(unknown, define, start, running).start()
-    machine(crashed).managed.query()
-    again = machine(unknown, define, start, running)
+def test_vm_killed_locally_can_start_again_after_libvirt_restart(machine, definition):
+    machine(state("shut off (unknown)"), *boots(definition)).start()
+    machine(state("shut off (crashed)")).managed.query()
+    again = machine(state("shut off (unknown)"), *boots(definition))
     again.start()
     assert again.activated
 

@@ -1,5 +1,7 @@
 """The NFS share driver, beside an exportfs that keeps its list as the real one does."""
 
+from types import SimpleNamespace
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -94,13 +96,8 @@ class Exportfs:
         return [line.partition("\t")[2].partition("(")[0] for line in self.lines()]
 
 
-class Other:
-    """Another resource of the service, as the share sees it."""
-
-    def __init__(self, group, rid, **options):
-        self.group = group
-        self.rid = rid
-        self.options = options
+def file_system(mnt):
+    return SimpleNamespace(group="fs", rid="fs#1", options={"mnt": str(mnt)})
 
 
 class Bed:
@@ -139,7 +136,7 @@ class Bed:
     def own_fs(self):
         """A file system of the service on which the directory lies, mounted."""
         self.mount(self.path)
-        return Other("fs", "fs#1", mnt=str(self.path))
+        return file_system(self.path)
 
     def file(self):
         return (self.folder / "exports.d/opensvc-hb-svc1-share-1.exports").read_text().splitlines()[1:]
@@ -215,6 +212,9 @@ def test_start_exports_and_stop_unexports_each_client(bed):
 
 def test_status_warns_when_exported_clients_or_options_differ_from_config(bed):
     bed.share("n3(rw)").start()
+    bed.exportfs.ran.clear()
+    assert bed.share("n3(rw)").status() is Status.UP
+    assert bed.exportfs.ran == [], "exportfs asks for the names of all clients, which hangs without DNS"
     assert bed.share("n9(rw)").status() is Status.DOWN
     made = bed.share("n3(rw) n9(rw)")
     assert made.status() is Status.WARN
@@ -225,14 +225,6 @@ def test_status_warns_when_exported_clients_or_options_differ_from_config(bed):
         f"{bed.path} is exported to client n3 with missing options: current "
         "'anonuid=65534,no_subtree_check,root_squash,rw,secure,sync', minimum required 'rw,no_root_squash'"
     ]
-
-
-def test_status_does_not_run_exportfs(bed):
-    """exportfs asks for the names of all clients, which hangs without DNS."""
-    bed.share("n3(rw)").start()
-    bed.exportfs.ran.clear()
-    assert bed.share("n3(rw)").status() is Status.UP
-    assert bed.exportfs.ran == []
 
 
 def test_export_client_is_matched_by_canonical_host_name(bed):
@@ -296,7 +288,8 @@ def test_exported_path_behind_symlink_is_recognised(bed):
 
 
 def test_stop_removes_manual_exports_of_service_directories(bed):
-    others = Other("share", "share#2", path=str(bed.path), opts=(("n3", ("rw",)),))
+    options = {"path": str(bed.path), "opts": (("n3", ("rw",)),)}
+    others = SimpleNamespace(group="share", rid="share#2", options=options)
     for around, left in (([bed.own_fs(), others], ["n3"]), ([others], ["n3", "10.0.0.9"])):
         made = bed.share("client1(rw)", around=around)
         made.start()
@@ -356,7 +349,7 @@ def test_problems_that_would_fail_nfs_export_are_reported_in_advance(bed):
         "client nobody has no address",
     ]
     bed.serve()
-    around = [Other("fs", "fs#1", mnt=str(bed.folder / "nowhere"))]
+    around = [file_system(bed.folder / "nowhere")]
     made = bed.share("n3(rw)", path=bed.folder / "nowhere/data", around=around)
     made.tools_path = str(bed.folder)
     assert checked(made) == ()

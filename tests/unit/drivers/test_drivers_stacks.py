@@ -146,13 +146,17 @@ def end(container, exit_code):
     container.exit_code = exit_code
 
 
+def status_and_cause(node):
+    resource = node.resource()
+    return resource.status(), resource.cause
+
+
 # -- what is up --------------------------------------------------------------------------------------
 
 
 def test_container_that_exits_cleanly_is_restarted_as_its_policy_would_and_uses_up_no_restart(node):
     end(node.engine.named("db"), 0)
-    resource = node.resource()
-    assert (resource.status(), resource.cause) == (Status.DOWN, Cause.ENDED)
+    assert status_and_cause(node) == (Status.DOWN, Cause.ENDED)
     assert node.restart()
     assert (node.engine.named("db").state, node.calls) == ("running", [])
 
@@ -185,13 +189,10 @@ def test_removed_container_is_made_again_with_its_volume_while_the_others_run(no
     assert all(call[-2:] == ["--no-deps", "web"] for call in node.calls)
 
 
-def test_service_that_is_removed_from_the_file_is_not_missed(node):
+def test_service_that_the_file_has_lost_or_that_is_not_yet_deployed_is_not_missed(node):
     node.engine.containers.remove(node.engine.named("web"))
     del node.config["services"]["web"]
     assert node.resource().status() is Status.UP
-
-
-def test_service_that_is_added_to_the_file_is_not_missed_before_its_deployment(node):
     node.config["services"]["cache"] = {"image": "kv", "restart": "always"}
     node.kept.keep(node.resource().stack())
     assert node.resource().status() is Status.UP
@@ -286,8 +287,7 @@ def test_container_of_an_earlier_run_is_started_only_by_compose(node, finished_a
     resource.protect()
     note_service_start(resource)
     web = node.engine.named("web")
-    web.state = "exited"
-    web.exit_code = 255
+    end(web, 255)
     web.finished_at = f"{finished_at}T00:00:00Z"
     assert node.resource().can_resume() is is_resumed
 
@@ -328,27 +328,21 @@ def type_compose(node):
 def test_monitor_leaves_the_containers_to_a_running_deployment(node, type_compose, words):
     end(node.engine.named("web"), 137)
     type_compose(words)
-    resource = node.resource()
-    assert (resource.status(), resource.cause) == (Status.DOWN, Cause.UPGRADING)
+    assert status_and_cause(node) == (Status.DOWN, Cause.UPGRADING)
     assert node.restart()
     assert node.engine.named("web").state == "exited"
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("words", ["logs -f", "pull", "-p other up -d", "run --rm web up"])
-def test_other_call_of_compose_does_not_delay_the_restart_after_a_crash(node, type_compose, words):
-    end(node.engine.named("web"), 137)
-    type_compose(words)
-    assert node.restart()
-    assert node.engine.named("web").state == "running"
-
-
-@pytest.mark.slow
-def test_deployment_of_a_project_in_a_subdirectory_is_not_ours(node, type_compose):
+@pytest.mark.parametrize(
+    ("words", "folder"),
+    [("logs -f", ""), ("pull", ""), ("-p other up -d", ""), ("run --rm web up", ""), ("up -d", "inner")],
+)
+def test_other_call_of_compose_does_not_delay_the_restart_after_a_crash(node, type_compose, words, folder):
     (node.top / "inner").mkdir()
     (node.top / "inner/compose.yaml").touch()
     end(node.engine.named("web"), 137)
-    type_compose("up -d", node.top / "inner")
+    type_compose(words, node.top / folder)
     assert node.restart()
     assert node.engine.named("web").state == "running"
 
@@ -447,10 +441,8 @@ def test_network_that_is_not_ours_to_remove_is_named_before_and_at_the_start(
         node.engine.containers.append(FakeContainer("shop", 9))
         node.engine.named("shop").networks = {"other": {"NetworkID": "id-other"}}
     (obstacle,) = obstacles(node, monkeypatch)
-    assert (obstacle.own_value, obstacle.theirs.fix) == (
-        "taken by other, 10.77.0.0/16",
-        "docker network rm other",
-    )
+    assert obstacle.own_value == "taken by other, 10.77.0.0/16"
+    assert obstacle.theirs.fix == "docker network rm other"
     with pytest.raises(ActionError, match="blog_own cannot be made: the network other has its subnet"):
         node.resource().start()
     assert node.engine.subnets() == {"other": "10.77.0.0/16"}
@@ -467,11 +459,7 @@ def test_own_address_of_a_container_is_announced_with_its_mac_address(node, monk
     monkeypatch.setattr(lan_addresses, "socket", sender)
     node.resource().announce()
     sent = {call.args for call in sender.socket().__enter__().sendto.call_args_list}
-    assert sorted(destination for _, destination in sent) == [
-        ("eth7", 0x806),
-        ("eth7", 0x806),
-        ("eth7", 0x86DD),
-    ]
+    assert sorted(destination for _, destination in sent) == [("eth7", 0x806)] * 2 + [("eth7", 0x86DD)]
     assert {frame[6:12].hex() for frame, _ in sent} == {"020000005301"}
 
 
@@ -518,11 +506,6 @@ def test_container_that_an_updater_has_replaced_is_still_restarted(node):
     end(replace_by_updater(node, "web", "always"), 0)
     assert node.restart()
     assert node.engine.named("web").state == "running"
-
-
-def status_and_cause(node):
-    resource = node.resource()
-    return resource.status(), resource.cause
 
 
 @pytest.mark.parametrize(

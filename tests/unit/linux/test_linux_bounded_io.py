@@ -20,27 +20,37 @@ SIZED, CHUNKED = b"Content-Length: 4000000", b"Transfer-Encoding: chunked"
 
 
 @contextlib.contextmanager
-def answering(listener, kind, part):
-    """Somebody who begins an answer to each question, and goes on until nobody listens."""
+def answering(listener, parts):
+    """Send each client the parts that `parts()` gives, while it listens."""
 
     def serve():
         with contextlib.suppress(OSError):
             while True:
-                asked, _ = listener.accept()
-                with asked, contextlib.suppress(OSError):
+                with listener.accept()[0] as asked, contextlib.suppress(OSError):
                     asked.recv(65536)
-                    asked.sendall(HEAD % kind)
-                    while True:
+                    for part in parts():
                         asked.sendall(part)
+                    asked.shutdown(socket.SHUT_WR)
+                    while asked.recv(65536):
+                        pass
 
     thread = threading.Thread(target=serve)
     thread.start()
-    try:
-        yield
-    finally:
-        listener.shutdown(socket.SHUT_RDWR)
-        thread.join()
-        listener.close()
+    with listener:
+        try:
+            yield
+        finally:
+            listener.shutdown(socket.SHUT_RDWR)
+            thread.join()
+
+
+def endless(kind, part):
+    return lambda: itertools.chain([HEAD % kind], itertools.repeat(part))
+
+
+def valid(size_bytes):
+    """The size includes the head."""
+    return lambda: [(HEAD % b"Api-Version: 1.41\r\nConnection: close" + b'{"header": {}}').ljust(size_bytes)]
 
 
 def hurried():
@@ -63,77 +73,41 @@ def one_round(monkeypatch):
     return lambda: 60.0 * len(pauses)
 
 
-def ask_etcd(listener, limit_s, clock):
+def ask_etcd(parts, limit_s, clock):
+    listener = socket.create_server(("127.0.0.1", 0))
     url = f"http://127.0.0.1:{listener.getsockname()[1]}"
-    return EtcdClient([url], NO_ACCESS, limit_s, clock=clock).request("kv/range", {"key": "YQ=="})
+    with answering(listener, parts):
+        return EtcdClient([url], NO_ACCESS, limit_s, clock=clock).request("kv/range", {"key": "YQ=="})
 
 
-def test_etcd_reply_has_total_time_limit():
-    listener = socket.create_server(("127.0.0.1", 0))
-    with answering(listener, SIZED, b" "), pytest.raises(OSError, match="does not answer in time"):
-        ask_etcd(listener, 5.0, hurried())
-
-
-@pytest.mark.parametrize(
-    "kind", [CHUNKED, b"Content-Length: 9000000000"], ids=["without an end", "as long as it says"]
-)
-def test_etcd_reply_has_total_size_limit(kind, one_round):
-    listener = socket.create_server(("127.0.0.1", 0))
-    with answering(listener, kind, CHUNK), pytest.raises(OSError, match="answers with more than 4 MiB"):
-        ask_etcd(listener, 60.0, one_round)
-
-
-@pytest.mark.parametrize(
-    ("part", "message", "clock"),
-    [
-        (b" ", "does not answer within 60 s", hurried()),
-        (CHUNK, "it answers with more than 16 MiB", time.monotonic),
-    ],
-    ids=["drop by drop", "without an end"],
-)
-def test_docker_reply_has_total_size_and_time_limit(part, message, clock):
-    with short_directory() as folder, socket.socket(socket.AF_UNIX) as listener:
+def ask_docker(parts, clock=time.monotonic):
+    with short_directory() as folder:
         path = str(folder / "docker.sock")
-        listener.bind(path)
-        listener.listen()
-        with answering(listener, SIZED, part), pytest.raises(ActionError, match=message):
+        with answering(socket.create_server(path, family=socket.AF_UNIX), parts):
             Conversation(path, 60.0, clock)
 
 
-@contextlib.contextmanager
-def answering_with(listener, size_bytes):
-    """Somebody whose valid answer has this size, with its head."""
-    head = HEAD % b"Api-Version: 1.41\r\nConnection: close"
-
-    def serve():
-        with contextlib.suppress(OSError), listener.accept()[0] as asked:
-            asked.sendall((head + b'{"header": {}}').ljust(size_bytes))
-            asked.shutdown(socket.SHUT_WR)
-            while asked.recv(65536):
-                pass
-
-    thread = threading.Thread(target=serve)
-    thread.start()
-    try:
-        yield
-    finally:
-        listener.shutdown(socket.SHUT_RDWR)
-        thread.join()
+def test_replies_have_a_total_time_limit():
+    with pytest.raises(OSError, match="does not answer in time"):
+        ask_etcd(endless(SIZED, b" "), 5.0, hurried())
+    with pytest.raises(ActionError, match="does not answer within 60 s"):
+        ask_docker(endless(SIZED, b" "), hurried())
 
 
-@pytest.mark.parametrize("excess", [0, 1])
-def test_etcd_reply_may_have_4_mib(excess, one_round):
-    outcome = pytest.raises(OSError, match="more than 4 MiB") if excess else contextlib.nullcontext()
-    listener = socket.create_server(("127.0.0.1", 0))
-    with listener, answering_with(listener, (4 << 20) + excess), outcome:
-        assert ask_etcd(listener, 60.0, one_round) == {"header": {}}
+def test_etcd_reply_may_have_4_mib(one_round):
+    assert ask_etcd(valid(4 << 20), 60.0, one_round) == {"header": {}}
 
 
-@pytest.mark.parametrize("excess", [0, 1])
-def test_docker_reply_may_have_16_mib(excess):
-    outcome = pytest.raises(ActionError, match="more than 16 MiB") if excess else contextlib.nullcontext()
-    with short_directory() as folder, socket.socket(socket.AF_UNIX) as listener:
-        listener.bind(str(folder / "docker.sock"))
-        listener.listen()
-        with answering_with(listener, (16 << 20) + excess), outcome:
-            Conversation(str(folder / "docker.sock"), 60.0)
+@pytest.mark.parametrize(
+    "parts", [valid((4 << 20) + 1), endless(CHUNKED, CHUNK), endless(b"Content-Length: 9000000000", CHUNK)]
+)
+def test_larger_etcd_reply_is_refused(parts, one_round):
+    with pytest.raises(OSError, match="answers with more than 4 MiB"):
+        ask_etcd(parts, 60.0, one_round)
+
+
+def test_docker_reply_may_have_16_mib():
+    ask_docker(valid(16 << 20))
+    for parts in (valid((16 << 20) + 1), endless(SIZED, CHUNK)):
+        with pytest.raises(ActionError, match="it answers with more than 16 MiB"):
+            ask_docker(parts)

@@ -40,6 +40,10 @@ class Server:
     def wait_for_state(self, state):
         wait_for(lambda: f"(sleep) {state}" in text_of(f"/proc/{self.process.pid}/stat"), state)
 
+    def pause(self):
+        self.process.send_signal(signal.SIGSTOP)
+        self.wait_for_state("T")
+
     def connect(self, request=b"GET"):
         client = self.keep(socket.create_connection(self.listener.getsockname()))
         client.sendall(request)
@@ -49,10 +53,6 @@ class Server:
         connection = self.keep(self.listener.accept()[0])
         connection.recv(99)
         return connection
-
-    def serve_one(self):
-        self.connect()
-        self.accept().close()
 
     def verdict(self, polls=MANY_POLLS, before_each=lambda: None):
         for _ in range(polls):
@@ -80,8 +80,7 @@ def test_a_server_in_a_long_request_is_only_reported_and_one_accept_ends_that(se
 
 def test_a_stopped_server_hangs_even_if_its_clients_reset_their_connections(server):
     """A reset connection leaves the list, but not the queue."""
-    server.process.send_signal(signal.SIGSTOP)
-    server.wait_for_state("T")
+    server.pause()
     clients = [server.connect()]
 
     def replace_client():
@@ -93,8 +92,7 @@ def test_a_stopped_server_hangs_even_if_its_clients_reset_their_connections(serv
 
 
 def test_a_stopped_server_hangs_after_a_few_polls(server):
-    server.process.send_signal(signal.SIGSTOP)
-    server.wait_for_state("T")
+    server.pause()
     server.connect()
     assert server.verdict(POLLS_TO_HANG - 1) == []
     [stall] = server.finder.poll()
@@ -125,8 +123,7 @@ def test_a_server_whose_threads_all_wait_for_each_other_hangs(server, wait, verd
 
 def test_a_worker_that_is_stopped_hangs_although_its_master_runs(server):
     server.service = server.service._replace(processes=[read_pid(os.getpid()), *server.service.processes])
-    server.process.send_signal(signal.SIGSTOP)
-    server.wait_for_state("T")
+    server.pause()
     server.connect()
     assert server.verdict(POLLS_TO_HANG) == [(Condition.STOPPED, True)]
     assert [stall.server.pid for stall in server.finder.poll()] == [server.process.pid]

@@ -101,7 +101,6 @@ def test_exec_failure_is_reported_by_errno(tmp_path):
             launch([str(path)], None, {})
 
 
-@pytest.mark.usefixtures("place")
 def test_unwanted_output_is_discarded():
     assert exit_code(launch(["/bin/sh", "-c", "echo a; echo b >&2"], None, {})) == 0
 

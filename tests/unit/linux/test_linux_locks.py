@@ -5,6 +5,7 @@ import os
 import stat
 import subprocess
 import sys
+import threading
 
 import pytest
 
@@ -89,21 +90,16 @@ def test_action_waits_for_lock_held_by_another_process(tmp_path, holding):
         fcntl.flock(its, fcntl.LOCK_EX | fcntl.LOCK_NB)
 
 
-@pytest.mark.slow
 def test_status_probe_waits_for_lock_held_by_another_process(tmp_path, holding):
     root = Root(tmp_path)
     holder = holding(earlier_lock(root, ".web.begun"))
-    code = (
-        "import sys; from pathlib import Path; from opensvc_hb.runner.worker.action import wait_for_action; "
-        "wait_for_action(Path(sys.argv[1]), 'web')"
-    )
-    argv = [sys.executable, "-c", code, str(root.locks)]
-    with subprocess.Popen(argv) as waiting:
-        with pytest.raises(subprocess.TimeoutExpired):
-            waiting.wait(2)
-        holder.communicate()
-        assert waiting.wait(LIMIT_S) == 0
-    wait_for_action(root.locks, "web")
+    waiting = threading.Thread(target=wait_for_action, args=(root.locks, "web"), daemon=True)
+    waiting.start()
+    waiting.join(0.3)
+    assert waiting.is_alive()
+    holder.communicate()
+    waiting.join(LIMIT_S)
+    assert not waiting.is_alive()
 
 
 def test_user_who_cannot_open_daemon_lock_file_still_sees_that_it_is_held(tmp_path, holding):

@@ -8,11 +8,8 @@ import pytest
 from tests.unit.disk_of_two_nodes import Node, SharedDisk, start, stop
 from tests.unit.driver_loader import module
 
-KEYS, RESERVATION = 0, 1
-
-
-def reserved_in():
-    return module("disk._sg_io")
+sg_io = module("disk._sg_io")
+KEYS = 0
 
 
 def reply_to(disk, question):
@@ -25,24 +22,20 @@ def reply_to(disk, question):
     return struct.pack(">IIQ4xxBxx", kept.generation, 16, kept.holder, kept.type)
 
 
-def device_of(disk):
-    return "/dev/sda" if len(disk.paths) == 1 else "/dev/mapper/mpatha"
-
-
 class Watcher:
     """A node's watch of the disk; `fails` lists paths that do not answer."""
 
     def __init__(self, disk, node, was_had=True):
         self.disk = disk
         self.fails = set()
-        reservation = node.resources()[0]
-        reservation.read_disk = self._ask
-        self.look = reservation.watch(was_had)
+        self.reservation = node.resources()[0]
+        self.reservation.read_disk = self._ask
+        self.look = self.reservation.watch(was_had)
 
     def _ask(self, path):
         if path in self.fails:
             raise OSError(5, "Input/output error")
-        return reserved_in().read_reservation(path, lambda _path, question: reply_to(self.disk, question))
+        return sg_io.read_reservation(path, lambda _path, question: reply_to(self.disk, question))
 
 
 @pytest.fixture(params=[("sda",), ("sda", "sdb")], ids=["one path", "two paths"])
@@ -50,44 +43,38 @@ def disk(request, tmp_path):
     return SharedDisk(tmp_path, request.param)
 
 
-def test_reservation_taken_by_another_node_is_detected(disk):
-    deb1, deb2 = Node(disk, "deb1"), Node(disk, "deb2")
-    start(deb1)
-    watcher = Watcher(disk, deb1)
-    assert watcher.look() == (False, "")
+@pytest.fixture
+def watcher(disk):
+    """The watch of deb1, which has the disk."""
+    start(Node(disk, "deb1"))
+    made = Watcher(disk, disk.nodes["deb1"])
+    assert made.look() == (False, "")
+    return made
+
+
+@pytest.mark.parametrize(
+    ("is_released", "text"), [(False, "is reserved by deb2 (key 0x"), (True, "was another node's meanwhile")]
+)
+def test_reservation_taken_by_another_node_is_detected(disk, watcher, is_released, text):
+    deb2 = Node(disk, "deb2")
     start(deb2, cluster=True)
+    if is_released:
+        stop(deb2)
     is_taken, what = watcher.look()
     assert is_taken
-    assert "is reserved by deb2 (key 0x" in what
+    device = "/dev/sda" if len(disk.paths) == 1 else "/dev/mapper/mpatha"
+    assert what.startswith(f"{device} {text}")
 
 
-def test_reservation_taken_and_released_by_peer_between_two_checks_is_detected(disk):
-    deb1, deb2 = Node(disk, "deb1"), Node(disk, "deb2")
-    start(deb1)
-    watcher = Watcher(disk, deb1)
-    watcher.look()
-    start(deb2, cluster=True)
-    stop(deb2)
-    assert watcher.look() == (True, f"{device_of(disk)} was another node's meanwhile")
-
-
-def test_own_actions_are_not_reported_as_lost_reservation(disk):
-    deb1 = Node(disk, "deb1")
-    start(deb1)
-    watcher = Watcher(disk, deb1)
-    watcher.look()
-    deb1.resources()[0].status()
-    deb1.resources()[0].stop()
+def test_own_actions_are_not_reported_as_lost_reservation(disk, watcher):
+    disk.nodes["deb1"].resources()[0].status()
+    disk.nodes["deb1"].resources()[0].stop()
     is_taken, what = watcher.look()
     assert not is_taken
     assert "no reservation of this node any more" in what
 
 
-def test_storage_array_power_loss_does_not_count_as_taken_reservation(disk):
-    deb1 = Node(disk, "deb1")
-    start(deb1)
-    watcher = Watcher(disk, deb1)
-    watcher.look()
+def test_storage_array_power_loss_does_not_count_as_taken_reservation(disk, watcher):
     disk.registrations.forget()
     is_taken, what = watcher.look()
     assert (is_taken, bool(what)) == (False, True)
@@ -95,10 +82,8 @@ def test_storage_array_power_loss_does_not_count_as_taken_reservation(disk):
 
 def test_release_of_disk_reservation_by_peer_is_detected(disk):
     deb1, deb2 = Node(disk, "deb1"), Node(disk, "deb2")
-    reservation = deb1.resources()[0]
     watcher = Watcher(disk, deb1)
-    reservation.read_disk = watcher._ask
-    look = reservation.watch_others()
+    look = watcher.reservation.watch_others()
     start(deb1)
     assert look() == (False, "")
     start(deb2, cluster=True)
@@ -110,16 +95,10 @@ def test_release_of_disk_reservation_by_peer_is_detected(disk):
     assert look() == (False, "")
 
 
-def test_unresponsive_disk_does_not_count_as_taken_reservation(disk):
-    deb1 = Node(disk, "deb1")
-    start(deb1)
-    watcher = Watcher(disk, deb1)
-    watcher.fails = {f"/dev/{disk.paths[0]}"}
-    is_alone = len(disk.paths) == 1
-    assert watcher.look() == (
-        False,
-        f"/dev/{disk.paths[0]} does not answer: Input/output error" if is_alone else "",
-    )
+def test_unresponsive_disk_does_not_count_as_taken_reservation(disk, watcher):
+    watcher.fails = {"/dev/sda"}
+    problem = "/dev/sda does not answer: Input/output error" if len(disk.paths) == 1 else ""
+    assert watcher.look() == (False, problem)
     watcher.fails = {f"/dev/{path}" for path in disk.paths}
     assert not watcher.look()[0]
     assert watcher.look()[1].count("does not answer") == len(disk.paths)
@@ -171,12 +150,10 @@ def test_unknown_key_that_may_be_ours_raises_alarm_but_does_not_count_as_lost_re
 
 
 def test_disk_is_queried_again_when_its_reservation_replies_are_inconsistent():
-    answers = iter(
-        [b"\0\0\0\1" + bytes(4), b"\0\0\0\2" + bytes(4), b"\0\0\0\2" + bytes(4), b"\0\0\0\2" + bytes(4)]
-    )
-    shown = reserved_in().read_reservation("/dev/sda", lambda _device, _question: next(answers))
+    answers = (struct.pack(">II", generation, 0) for generation in (1, 2, 2, 2))
+    shown = sg_io.read_reservation("/dev/sda", lambda _device, _question: next(answers))
     assert (shown.generation, shown.keys, shown.holder) == (2, (), None)
 
 
 def test_scsi_ioctl_request_struct_has_size_that_kernel_expects():
-    assert ctypes.sizeof(reserved_in().SgIo) == 88
+    assert ctypes.sizeof(sg_io.SgIo) == 88

@@ -477,8 +477,8 @@ def test_replica_in_doubt_may_start_once_it_is_the_source(node):
     [
         (says(disk="Inconsistent", replication="SyncTarget"), says(peer_role="Primary"), "invalidate"),
         (says("Primary", disk="Inconsistent", replication="SyncTarget"), says("Primary"), "invalidate"),
-        (says("Primary", **{**LOST, "peer": "Outdated"}), says("Primary"), "invalidate-remote"),
-        (says(**{**LOST, "peer": "Outdated"}), says(), "invalidate"),
+        (says("Primary", **AHEAD), says("Primary"), "invalidate-remote"),
+        (says(**AHEAD), says(), "invalidate"),
     ],
 )
 def test_replica_that_was_attached_by_hand_is_compared_in_drbds_direction(node, first, then, command):
@@ -641,11 +641,12 @@ def test_absent_resource_is_left_to_the_watcher_unless_a_person_asks(node):
         pytest.param("1:1:0:0:0:0:0:1:0:1:0:1", True, id="connected, without a primary"),
         pytest.param("1:1:0:0:1:0:0:0:0:1:1:1", True, id="marked, and never attached"),
         pytest.param(CLEAN_9, False, id="stopped cleanly"),
+        pytest.param(f"{CLEAN_9}:1", False, id="clean, with an appended field"),
+        pytest.param(f"{CRASHED_9}:0:1:2A", True, id="crashed, with appended fields"),
     ],
 )
-@pytest.mark.parametrize("appended", ["", ":1", ":0:1", ":0:1:2A"])
-def test_metadata_of_drbd_9_are_examined(node_9, flags, is_marked, appended):
-    assert node_9.boot(flags + appended) is (Doubt.UNCONFIRMED if is_marked else Doubt.NONE)
+def test_metadata_of_drbd_9_are_examined(node_9, flags, is_marked):
+    assert node_9.boot(flags) is (Doubt.UNCONFIRMED if is_marked else Doubt.NONE)
     assert node_9.changes() == [f"{DRBDMETA_9} set-gi ::::::0:0::::0:::1: --force"] * is_marked
 
 

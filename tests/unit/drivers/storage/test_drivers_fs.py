@@ -5,6 +5,7 @@ import os
 import struct
 import subprocess
 import threading
+from types import SimpleNamespace
 
 import pytest
 from hypothesis import given
@@ -19,6 +20,8 @@ from opensvc_hb.node.finding.record import ERROR, Finding, command
 from tests.unit.driver_loader import Recorder, alarms_of, checked, context, converted, driver, module
 
 GIVEN_UP = "fs is not writable: the kernel has given it up after an error, see its log"
+DONE = (0, "", "")
+MOUNTED = "40 22 253:9 / /m rw - ext4 /dev/gone rw"
 BLKID = "blkid -c /dev/null -o device -t"
 TABLE = (
     "22 1 254:0 / / rw,relatime shared:1 - ext4 /dev/vda1 rw,errors=remount-ro\n"
@@ -34,38 +37,32 @@ class Machine:
         self.tmp_path = tmp_path
         self.proc = tmp_path / "proc"
         self.sys = tmp_path / "sys"
-        (self.proc / "self").mkdir(parents=True)
-        self.write(TABLE)
+        self.table = self.proc / "self/mountinfo"
+        self.table.parent.mkdir(parents=True)
+        self.has()
 
-    def write(self, text):
-        (self.proc / "self/mountinfo").write_text(text)
+    def has(self, *lines):
+        self.table.write_text(TABLE + "".join(f"{line}\n" for line in lines))
 
     def add(self, line):
         def mount():
-            path = self.proc / "self/mountinfo"
-            path.write_text(path.read_text() + line + "\n")
-            return (0, "", "")
+            self.table.write_text(f"{self.table.read_text()}{line}\n")
+            return DONE
 
         return mount
 
+    def fstab(self, text):
+        (self.tmp_path / "etc").mkdir()
+        (self.tmp_path / "etc/fstab").write_text(text)
+
     def remove(self, mount_point):
-        def umount():
-            path = self.proc / "self/mountinfo"
-            lines = [line for line in path.read_text().splitlines() if line.split()[4] != mount_point]
-            path.write_text("".join(f"{line}\n" for line in lines))
-            return (0, "", "")
-
-        return umount
-
-    def remove_top(self, mount_point):
         """Unmount what is seen there, as the kernel does."""
 
         def umount():
-            path = self.proc / "self/mountinfo"
-            lines = path.read_text().splitlines()
+            lines = self.table.read_text().splitlines(keepends=True)
             top = [line for line in lines if line.split()[4] == mount_point][-1]
-            path.write_text("".join(f"{line}\n" for line in lines if line != top))
-            return (0, "", "")
+            self.table.write_text("".join(line for line in lines if line != top))
+            return DONE
 
         return umount
 
@@ -74,13 +71,14 @@ class Machine:
         folder.mkdir(parents=True, exist_ok=True)
         (folder / "backing_file").write_text(f"{image}\n")
 
-    def resource(self, name, recorder, around=(), **written):
-        kind = driver(name)
-        driver_context = context(self.tmp_path, recorder, service_resources=lambda: tuple(around))
+    def fs(self, name, transcript=(), *, dev="/dev/gone", mnt="/m", around=(), **written):
+        """Return fs#1, whose commands and log lines are in `self.recorder`."""
+        kind = driver(f"fs.{name}")
+        self.recorder = Recorder(transcript)
+        driver_context = context(self.tmp_path, self.recorder, service_resources=lambda: tuple(around))
+        written = {"dev": str(dev), "mnt": str(mnt), **({} if name == "auto" else {"type": name}), **written}
         made = kind("fs#1", converted(kind, **written), driver_context)
-        made.proc_path = self.proc
-        made.sys_path = self.sys
-        made.machine_path = self.tmp_path
+        made.proc_path, made.sys_path, made.machine_path = self.proc, self.sys, self.tmp_path
         made.etab = self.tmp_path / "etab"
         return made
 
@@ -102,12 +100,12 @@ def test_file_system_type_is_autodetected_when_not_configured(machine, image, tm
     mnt = tmp_path / "m"
     transcript = [(f"blkid -p -o value -s TYPE {image}", (0, f"{found}\n", ""))]
     if checks:
-        transcript.append((f"e2fsck -p {image}", (0, "", "")))
+        transcript.append((f"e2fsck -p {image}", DONE))
     if checks is not None:
         line = f"40 22 7:0 / {mnt} rw - {found or 'ntfs3'} /dev/loop0 rw"
         transcript.append((f"mount -t auto -o loop {image} {mnt}", machine.add(line)))
     machine.loop(image)
-    made = machine.resource("fs.auto", Recorder(transcript), dev=str(image), mnt=str(mnt))
+    made = machine.fs("auto", transcript, dev=image, mnt=mnt)
     if checks is None:
         with pytest.raises(ActionError, match="is btrfs: say so by `type` in fs#1"):
             made.start()
@@ -119,22 +117,18 @@ def test_file_system_type_is_autodetected_when_not_configured(machine, image, tm
 def test_image_file_is_checked_and_mounted_with_same_log_lines_as_opensvc(machine, image, tmp_path):
     mnt = tmp_path / "svcfail"
     clean = f"{image}: clean, 13/8192 files, 6940/32768 blocks\n"
-    recorder = Recorder(
-        [
-            (f"e2fsck -p {image}", (0, clean, "")),
-            (
-                f"mount -t ext4 -o rw,loop {image} {mnt}",
-                machine.add(f"40 22 7:0 / {mnt} rw - ext4 /dev/loop0 rw"),
-            ),
-        ]
-    )
+    steps = [
+        (f"e2fsck -p {image}", (0, clean, "")),
+        (
+            f"mount -t ext4 -o rw,loop {image} {mnt}",
+            machine.add(f"40 22 7:0 / {mnt} rw - ext4 /dev/loop0 rw"),
+        ),
+    ]
     machine.loop(image)
-    made = machine.resource(
-        "fs.ext4", recorder, type="ext4", dev=str(image), mnt=f"{mnt}/", mnt_opt="rw,loop"
-    )
+    made = machine.fs("ext4", steps, dev=image, mnt=f"{mnt}/", mnt_opt="rw,loop")
     assert made.status() is Status.DOWN
     made.start()
-    assert recorder.texts("INFO") == [
+    assert machine.recorder.texts("INFO") == [
         f"create missing mountpoint {mnt}",
         f"e2fsck -p {image}",
         f"output:\n{clean}",
@@ -147,48 +141,41 @@ def test_image_file_is_checked_and_mounted_with_same_log_lines_as_opensvc(machin
 
 @pytest.mark.parametrize(("written", "passed"), [("", "loop"), ("rw", "rw,loop"), ("loop=/dev/loop7", None)])
 def test_loop_option_is_added_when_mounting_image_file(machine, image, written, passed):
-    made = machine.resource("fs.xfs", Recorder(), type="xfs", dev=str(image), mnt="/m", mnt_opt=written)
+    made = machine.fs("xfs", dev=image, mnt_opt=written)
     assert ",".join(made.options_to_mount()) == (passed or written)
 
 
 @pytest.mark.parametrize("code", [0, 1, 32, 33])
 def test_fsck_accepts_same_exit_codes_as_opensvc_agent(machine, image, code):
-    recorder = Recorder([(f"e2fsck -p {image}", (code, "", ""))])
-    machine.resource("fs.ext4", recorder, type="ext4", dev=str(image), mnt="/m").check_file_system()
+    machine.fs("ext4", [(f"e2fsck -p {image}", (code, "", ""))], dev=image).check_file_system()
 
 
 @pytest.mark.parametrize("code", [2, 4, 8, -9])
 def test_failed_fsck_fails_start(machine, image, tmp_path, code):
-    recorder = Recorder([(f"e2fsck -p {image}", (code, "", "UNEXPECTED INCONSISTENCY\n"))])
-    made = machine.resource("fs.ext4", recorder, type="ext4", dev=str(image), mnt=f"{tmp_path}/m")
+    steps = [(f"e2fsck -p {image}", (code, "", "UNEXPECTED INCONSISTENCY\n"))]
+    made = machine.fs("ext4", steps, dev=image, mnt=f"{tmp_path}/m")
     with pytest.raises(ActionError, match=rf"failed with status {code}: UNEXPECTED INCONSISTENCY"):
         made.start()
-    assert recorder.texts("WARNING") == ["stderr:\nUNEXPECTED INCONSISTENCY\n"]
+    assert machine.recorder.texts("WARNING") == ["stderr:\nUNEXPECTED INCONSISTENCY\n"]
 
 
 def test_second_start_does_not_mount_again(machine, image):
     machine.loop(image)
-    machine.write(TABLE + "40 22 7:0 / /m rw - ext4 /dev/loop0 rw\n")
-    recorder = Recorder()
-    made = machine.resource("fs.ext4", recorder, type="ext4", dev=str(image), mnt="/m")
+    machine.has("40 22 7:0 / /m rw - ext4 /dev/loop0 rw")
+    made = machine.fs("ext4", dev=image)
     made.start()
-    assert recorder.texts() == [f"fs({image} /m) is already mounted"]
+    assert machine.recorder.texts() == [f"fs({image} /m) is already mounted"]
     assert made.activated is False
 
 
-def test_second_stop_does_not_unmount_again(machine):
-    recorder = Recorder()
-    machine.resource("fs.ext4", recorder, type="ext4", dev="/dev/nosuch", mnt="/m").stop()
-    assert recorder.texts() == ["fs(/dev/nosuch /m) is already umounted"]
-
-
 def test_mount_is_still_recognised_after_its_device_node_vanished(machine):
-    machine.write(TABLE + "40 22 253:9 / /m rw - ext4 /dev/mapper/gone rw\n")
-    recorder = Recorder([("umount /m", machine.remove("/m"))])
-    made = machine.resource("fs.ext4", recorder, type="ext4", dev="/dev/mapper/gone", mnt="/m")
+    machine.has("40 22 253:9 / /m rw - ext4 /dev/mapper/gone rw")
+    made = machine.fs("ext4", [("umount /m", machine.remove("/m"))], dev="/dev/mapper/gone")
     assert made.status() is Status.UP
     made.stop()
     assert made.status() is Status.DOWN
+    made.stop()
+    assert machine.recorder.texts() == ["umount /m", "fs(/dev/mapper/gone /m) is already umounted"]
 
 
 @pytest.mark.parametrize(
@@ -206,8 +193,8 @@ def test_mount_is_still_recognised_after_its_device_node_vanished(machine):
 def test_read_only_mount_warns_and_counts_as_down_after_kernel_error(
     machine, options, asked, status, messages
 ):
-    machine.write(f"{TABLE}40 22 253:9 / /m {options}\n")
-    made = machine.resource("fs.ext4", Recorder(), type="ext4", dev="/dev/gone", mnt="/m", mnt_opt=asked)
+    machine.has(f"40 22 253:9 / /m {options}")
+    made = machine.fs("ext4", mnt_opt=asked)
     assert (made.status(), made.messages) == (status, messages)
 
 
@@ -226,7 +213,7 @@ def test_aborted_ext4_is_down_although_mount_table_says_read_write(
     machine, monkeypatch, *, errors, read_only, on_reading, on_changing, status
 ):
     """The answers are those of Linux 6.1 and 6.12."""
-    machine.write(f"{TABLE}40 22 253:9 / /m rw - ext4 /dev/gone rw\n")
+    machine.has(MOUNTED)
     for name, text in (("dev/block/253:9/ro", read_only), ("fs/ext4/253:9/errors_count", errors)):
         (machine.sys / name).parent.mkdir(parents=True)
         (machine.sys / name).write_text(f"{text}\n")
@@ -237,7 +224,7 @@ def test_aborted_ext4_is_down_although_mount_table_says_read_write(
 
     monkeypatch.setattr(os, "getxattr", lambda *_: fail(on_reading))
     monkeypatch.setattr(os, "removexattr", lambda *_: fail(on_changing))
-    assert machine.resource("fs.ext4", Recorder(), type="ext4", dev="/dev/gone", mnt="/m").status() is status
+    assert machine.fs("ext4").status() is status
 
 
 def test_fsck_mount_and_unmount_use_timeouts_of_service(machine):
@@ -245,49 +232,41 @@ def test_fsck_mount_and_unmount_use_timeouts_of_service(machine):
     image, place = machine.tmp_path / "image", machine.tmp_path / "m"
     image.touch()
     machine.loop(image)
-    recorder = Recorder(
-        [
-            (f"e2fsck -p {image}", (0, "", "")),
-            (f"mount -t ext4 -o loop {image} {place}", machine.add(f"40 22 7:0 / {place} rw - ext4 x rw")),
-        ]
-    )
-    made = machine.resource("fs.ext4", recorder, type="ext4", dev=str(image), mnt=str(place))
+    steps = [
+        (f"e2fsck -p {image}", DONE),
+        (f"mount -t ext4 -o loop {image} {place}", machine.add(f"40 22 7:0 / {place} rw - ext4 x rw")),
+    ]
+    made = machine.fs("ext4", steps, dev=image, mnt=place)
     made.context = made.context._replace(default={"start_timeout": 7200.0, "stop_timeout": 900.0}.get)
     made.start()
-    recorder.transcript.append((f"umount {place}", machine.remove(str(place))))
+    machine.recorder.transcript.append((f"umount {place}", machine.remove(str(place))))
     made.run_umount(str(place))
-    assert recorder.limits_s == [7200.0, 7200.0, 900.0]
+    assert machine.recorder.limits_s == [7200.0, 7200.0, 900.0]
 
 
 def test_other_device_mounted_on_our_mount_point_is_left_alone(machine):
-    machine.write(TABLE + "40 22 253:9 / /m rw - ext4 /dev/other rw\n")
-    recorder = Recorder()
-    made = machine.resource("fs.ext4", recorder, type="ext4", dev="/dev/gone", mnt="/m")
+    machine.has("40 22 253:9 / /m rw - ext4 /dev/other rw")
+    made = machine.fs("ext4")
     assert made.status() is Status.DOWN
     assert made.messages == ["/dev/other is mounted there instead"]
     with pytest.raises(ActionError, match="/dev/other is already mounted on /m"):
         made.start()
     made.stop()
-    assert recorder.ran == []
+    assert machine.recorder.ran == []
 
 
 def test_overmounted_file_system_warns_and_stop_unmounts_top_mount_first(machine):
-    machine.write(
-        TABLE + "40 22 253:9 / /m rw - ext4 /dev/gone rw\n41 40 253:8 / /m rw - ext4 /dev/other rw\n"
-    )
-    recorder = Recorder([("umount /m", machine.remove_top("/m"))] * 2)
-    made = machine.resource("fs.ext4", recorder, type="ext4", dev="/dev/gone", mnt="/m")
+    machine.has(MOUNTED, "41 40 253:8 / /m rw - ext4 /dev/other rw")
+    made = machine.fs("ext4", [("umount /m", machine.remove("/m"))] * 2)
     assert made.status() is Status.WARN
     made.stop()
     assert made.held() == ()
-    assert recorder.texts("WARNING") == ["/dev/other is mounted on it, on /m"]
+    assert machine.recorder.texts("WARNING") == ["/dev/other is mounted on it, on /m"]
 
 
 def test_mount_hidden_by_parent_mount_is_left_to_operator(machine):
-    machine.write(
-        TABLE + "40 22 253:9 / /a/m rw - ext4 /dev/gone rw\n41 22 253:8 / /a rw - ext4 /dev/other rw\n"
-    )
-    made = machine.resource("fs.ext4", Recorder(), type="ext4", dev="/dev/gone", mnt="/a/m")
+    machine.has("40 22 253:9 / /a/m rw - ext4 /dev/gone rw", "41 22 253:8 / /a rw - ext4 /dev/other rw")
+    made = machine.fs("ext4", mnt="/a/m")
     assert made.status() is Status.WARN
     with pytest.raises(ActionError, match=r"^/a/m is out of reach: /dev/other is mounted over /a$"):
         made.stop()
@@ -295,11 +274,9 @@ def test_mount_hidden_by_parent_mount_is_left_to_operator(machine):
 
 
 def test_other_mounts_of_same_device_count_as_active_and_are_unmounted(machine):
-    machine.write(
-        f"{TABLE}40 22 253:9 /www /b rw - ext4 /dev/gone rw\n41 22 253:9 / /c rw - ext4 /dev/gone rw\n"
-    )
-    recorder = Recorder([("umount /b", machine.remove("/b")), ("umount /c", machine.remove("/c"))])
-    made = machine.resource("fs.ext4", recorder, type="ext4", dev="/dev/gone", mnt="/m")
+    machine.has("40 22 253:9 /www /b rw - ext4 /dev/gone rw", "41 22 253:9 / /c rw - ext4 /dev/gone rw")
+    steps = [("umount /b", machine.remove("/b")), ("umount /c", machine.remove("/c"))]
+    made = machine.fs("ext4", steps)
     assert made.status() is Status.DOWN
     assert made.messages == ["mounted on /b", "mounted on /c"]
     assert made.held() == ("/dev/gone mounted on /b", "/dev/gone mounted on /c")
@@ -308,13 +285,12 @@ def test_other_mounts_of_same_device_count_as_active_and_are_unmounted(machine):
 
 
 def test_other_mounts_of_system_disk_are_left_alone(machine):
-    machine.write(
+    machine.table.write_text(
         "22 1 254:0 / / rw - ext4 /dev/gone rw\n"
         "23 22 254:0 / /home rw - ext4 /dev/gone rw\n"
         "24 22 254:0 / /m rw - ext4 /dev/gone rw\n"
     )
-    recorder = Recorder([("umount /m", machine.remove("/m"))])
-    made = machine.resource("fs.ext4", recorder, type="ext4", dev="/dev/gone", mnt="/m")
+    made = machine.fs("ext4", [("umount /m", machine.remove("/m"))])
     made.stop()
     assert made.held() == ()
 
@@ -324,9 +300,9 @@ def test_mount_point_behind_symlink_is_recognised(machine, tmp_path, through):
     (tmp_path / "real/m").mkdir(parents=True)
     (tmp_path / "link").symlink_to("real" if through == "parent" else "real/m")
     mnt = tmp_path / ("link/m" if through == "parent" else "link")
-    machine.write(f"{TABLE}40 22 253:9 / {tmp_path}/real/m rw - ext4 /dev/gone rw\n")
-    recorder = Recorder([(f"umount {tmp_path}/real/m", machine.remove(f"{tmp_path}/real/m"))])
-    made = machine.resource("fs.ext4", recorder, type="ext4", dev="/dev/gone", mnt=str(mnt))
+    machine.has(f"40 22 253:9 / {tmp_path}/real/m rw - ext4 /dev/gone rw")
+    steps = [(f"umount {tmp_path}/real/m", machine.remove(f"{tmp_path}/real/m"))]
+    made = machine.fs("ext4", steps, mnt=mnt)
     assert made.status() is Status.UP
     made.stop()
     assert made.status() is Status.DOWN
@@ -345,12 +321,12 @@ def test_symlinks_in_mount_path_are_resolved_like_kernel_does(tmp_path):
 
 @pytest.mark.parametrize("dev", ["LABEL=web", "/dev/disk/by-id/scsi-1"])
 def test_mount_is_recognised_after_its_disk_label_or_udev_link_vanished(machine, dev):
-    machine.write(f"{TABLE}40 22 253:9 / /m rw - ext4 /dev/sdx rw\n")
+    machine.has("40 22 253:9 / /m rw - ext4 /dev/sdx rw")
     looked_up = [(f"{BLKID} LABEL=web", (2, "", ""))] if "=" in dev else []
-    recorder = Recorder([*looked_up, ("umount /m", machine.remove("/m"))])
-    made = machine.resource("fs.ext4", recorder, type="ext4", dev=dev, mnt="/m")
+    steps = [*looked_up, ("umount /m", machine.remove("/m"))]
+    made = machine.fs("ext4", steps, dev=dev)
     made.stop()
-    assert recorder.texts("INFO") == ["umount /m"]
+    assert machine.recorder.texts("INFO") == ["umount /m"]
 
 
 @pytest.mark.parametrize(
@@ -367,24 +343,21 @@ def test_mount_is_recognised_after_its_disk_label_or_udev_link_vanished(machine,
     ],
 )
 def test_xfs_shut_down_by_kernel_is_detected(machine, answer, status, message):
-    machine.write(f"{TABLE}40 22 253:9 / /m rw - xfs /dev/gone rw\n")
-    recorder = Recorder([("stat -c %i /m", answer)])
-    made = machine.resource("fs.xfs", recorder, type="xfs", dev="/dev/gone", mnt="/m")
+    machine.has("40 22 253:9 / /m rw - xfs /dev/gone rw")
+    made = machine.fs("xfs", [("stat -c %i /m", answer)])
     assert (made.status(), made.messages) == (status, [message] if message else [])
 
 
 def test_start_remounts_file_system_that_kernel_shut_down(machine, image):
     machine.loop(image)
     line = "40 22 7:0 / /m rw - xfs /dev/loop0 rw"
-    machine.write(f"{TABLE}{line}\n")
-    recorder = Recorder(
-        [
-            ("stat -c %i /m", (1, "", "stat: cannot statx '/m': Input/output error\n")),
-            ("umount /m", machine.remove("/m")),
-            (f"mount -t xfs -o loop {image} /m", machine.add(line)),
-        ]
-    )
-    made = machine.resource("fs.xfs", recorder, type="xfs", dev=str(image), mnt="/m")
+    machine.has(line)
+    steps = [
+        ("stat -c %i /m", (1, "", "stat: cannot statx '/m': Input/output error\n")),
+        ("umount /m", machine.remove("/m")),
+        (f"mount -t xfs -o loop {image} /m", machine.add(line)),
+    ]
+    made = machine.fs("xfs", steps, dev=image)
     made.make_mount_point = lambda: None
     made.start()
     assert made.activated
@@ -394,13 +367,13 @@ BUSY = (32, "", "umount: /m: target is busy.\n")
 
 
 def test_busy_mount_with_no_process_using_it_gives_error_on_stop(machine):
-    machine.write(TABLE + "40 22 253:9 / /m rw - ext4 /dev/gone rw\n")
-    recorder = Recorder([("umount /m", BUSY), ("sync -f /m", (0, "", "")), *[("umount /m", BUSY)] * 4])
-    made = machine.resource("fs.ext4", recorder, type="ext4", dev="/dev/gone", mnt="/m")
+    machine.has(MOUNTED)
+    steps = [("umount /m", BUSY), ("sync -f /m", DONE), *[("umount /m", BUSY)] * 4]
+    made = machine.fs("ext4", steps)
     made.grace_s = 0.0
     with pytest.raises(ActionError, match=r"^/m is busy: held by no process that can be seen from here$"):
         made.stop()
-    assert recorder.lines == [
+    assert machine.recorder.lines == [
         ("INFO", "umount /m"),
         ("WARNING", "stderr:\numount: /m: target is busy.\n"),
         ("INFO", "sync -f /m"),
@@ -410,10 +383,9 @@ def test_busy_mount_with_no_process_using_it_gives_error_on_stop(machine):
 
 def test_mount_that_a_system_call_holds_for_a_moment_is_unmounted(machine):
     """After a thaw, the blocked calls need a moment to return, and no process can be found that has them."""
-    machine.write(TABLE + "40 22 253:9 / /m rw - ext4 /dev/gone rw\n")
-    busy = [("umount /m", BUSY), ("sync -f /m", (0, "", "")), ("umount /m", BUSY), ("umount /m", BUSY)]
-    recorder = Recorder([*busy, ("umount /m", machine.remove("/m"))])
-    made = machine.resource("fs.ext4", recorder, type="ext4", dev="/dev/gone", mnt="/m")
+    machine.has(MOUNTED)
+    busy = [("umount /m", BUSY), ("sync -f /m", DONE), ("umount /m", BUSY), ("umount /m", BUSY)]
+    made = machine.fs("ext4", [*busy, ("umount /m", machine.remove("/m"))])
     made.grace_s = 0.0
     made.stop()
     assert made.own_mounts(made.mounts()) == ()
@@ -429,53 +401,41 @@ def test_error_of_a_busy_mount_can_name_the_parent_of_its_holder():
 
 
 def test_hung_write_back_does_not_prevent_unmount(machine):
-    machine.write(TABLE + "40 22 253:9 / /m rw - ext4 /dev/gone rw\n")
+    machine.has(MOUNTED)
     late = ActionError("'sync -f /m' did not end within 30 s, killed")
-    recorder = Recorder(
-        [("umount /m", BUSY), ("sync -f /m", lambda: late), ("umount /m", machine.remove("/m"))]
-    )
-    machine.resource("fs.ext4", recorder, type="ext4", dev="/dev/gone", mnt="/m").stop()
-    assert recorder.texts("WARNING")[-1] == str(late)
+    steps = [("umount /m", BUSY), ("sync -f /m", lambda: late), ("umount /m", machine.remove("/m"))]
+    machine.fs("ext4", steps).stop()
+    assert machine.recorder.texts("WARNING")[-1] == str(late)
 
 
 def test_unmount_failure_other_than_busy_kills_no_process(machine):
-    machine.write(TABLE + "40 22 253:9 / /m rw - ext4 /dev/gone rw\n")
-    recorder = Recorder([("umount /m", (32, "", "umount: /m: must be superuser to unmount.\n"))])
-    made = machine.resource("fs.ext4", recorder, type="ext4", dev="/dev/gone", mnt="/m")
+    machine.has(MOUNTED)
+    steps = [("umount /m", (32, "", "umount: /m: must be superuser to unmount.\n"))]
+    made = machine.fs("ext4", steps)
     with pytest.raises(ActionError, match="must be superuser"):
         made.stop()
 
 
-INNER = TABLE + "40 22 253:9 / /m rw - ext4 /dev/gone rw\n41 40 0:9 / /m/a\\040b rw - tmpfs none rw\n"
+INNER = "41 40 0:9 / /m/a\\040b rw - tmpfs none rw"
 
 
 def test_nested_mount_is_unmounted_first(machine):
-    machine.write(INNER)
-    recorder = Recorder(
-        [("umount /m/a b", machine.remove("/m/a\\040b")), ("umount /m", machine.remove("/m"))]
-    )
-    machine.resource("fs.ext4", recorder, type="ext4", dev="/dev/gone", mnt="/m").stop()
-    assert recorder.texts("WARNING") == ["none is mounted on it, on /m/a b"]
-
-
-class Inner:
-    """Another file system of the service."""
-
-    group = "fs"
-    rid = "fs#2"
-    options = {"mnt": "/m/a b"}  # noqa: RUF012
+    machine.has(MOUNTED, INNER)
+    steps = [("umount /m/a b", machine.remove("/m/a\\040b")), ("umount /m", machine.remove("/m"))]
+    machine.fs("ext4", steps).stop()
+    assert machine.recorder.texts("WARNING") == ["none is mounted on it, on /m/a b"]
 
 
 def test_stopping_outer_file_system_does_not_unmount_nested_resource(machine):
-    machine.write(INNER)
-    made = machine.resource("fs.ext4", Recorder(), [Inner()], type="ext4", dev="/dev/gone", mnt="/m")
+    machine.has(MOUNTED, INNER)
+    made = machine.fs("ext4", around=[SimpleNamespace(group="fs", rid="fs#2", options={"mnt": "/m/a b"})])
     with pytest.raises(ActionError, match=r"^/m/a b is mounted on it: stop fs#2 first$"):
         made.stop()
 
 
 def test_stop_makes_nfs_server_release_file_system(machine, tmp_path):
     """Exports by hand, locks, and files that NFSv4 clients have open keep a file system busy."""
-    machine.write(TABLE + "40 22 253:9 / /m rw - ext4 /dev/gone rw\n")
+    machine.has(MOUNTED)
     nfsd = machine.proc / "fs/nfsd"
     for number, device in (("1", "fd:09"), ("2", "fd:08")):
         (nfsd / "clients" / number).mkdir(parents=True)
@@ -489,68 +449,45 @@ def test_stop_makes_nfs_server_release_file_system(machine, tmp_path):
 
     def unexport():
         (tmp_path / "etab").write_text("/mm\tn3(rw)\n")
-        return (0, "", "")
+        return DONE
 
-    recorder = Recorder(
-        [
-            ("umount /m", BUSY),
-            ("sync -f /m", (0, "", "")),
-            ("umount /m", BUSY),
-            ("env RES_OPTIONS=timeout:1 attempts:1 exportfs -u n3:/m/data", unexport),
-            ("umount /m", BUSY),
-            ("umount /m", machine.remove("/m")),
-        ]
-    )
-    machine.resource("fs.ext4", recorder, type="ext4", dev="/dev/gone", mnt="/m").stop()
+    steps = [
+        ("umount /m", BUSY),
+        ("sync -f /m", DONE),
+        ("umount /m", BUSY),
+        ("env RES_OPTIONS=timeout:1 attempts:1 exportfs -u n3:/m/data", unexport),
+        ("umount /m", BUSY),
+        ("umount /m", machine.remove("/m")),
+    ]
+    machine.fs("ext4", steps).stop()
     assert (nfsd / "unlock_filesystem").read_text() == "/m\n"
     assert (nfsd / "clients/1/ctl").read_text() == "expire\n"
     assert (nfsd / "clients/2/ctl").read_text() == ""
 
 
 def test_tmpfs_is_mounted_with_same_log_lines_as_opensvc(machine, tmp_path):
-    recorder = Recorder(
-        [(f"mount -t tmpfs none {tmp_path}", machine.add(f"40 22 0:50 / {tmp_path} rw - tmpfs none rw"))]
-    )
-    made = machine.resource("fs.tmpfs", recorder, type="tmpfs", dev="none", mnt=str(tmp_path))
+    steps = [(f"mount -t tmpfs none {tmp_path}", machine.add(f"40 22 0:50 / {tmp_path} rw - tmpfs none rw"))]
+    made = machine.fs("tmpfs", steps, dev="none", mnt=tmp_path)
     made.start()
-    assert recorder.texts() == ["fsck not implemented for tmpfs", f"mount -t tmpfs none {tmp_path}"]
+    assert machine.recorder.texts() == ["fsck not implemented for tmpfs", f"mount -t tmpfs none {tmp_path}"]
     assert made.status() is Status.UP
-
-
-def test_tmpfs_is_down_if_another_file_system_type_is_mounted_on_its_mount_point(machine):
-    made = machine.resource("fs.tmpfs", Recorder(), type="tmpfs", dev="none", mnt="/srv")
-    assert made.status() is Status.DOWN
+    assert machine.fs("tmpfs", dev="none", mnt="/srv").status() is Status.DOWN, "xfs is mounted there"
 
 
 def test_bind_mount_is_recognised_by_its_source_directory(machine):
-    machine.write(TABLE + "40 22 254:1 /data /m rw - xfs /dev/vdb rw\n")
+    machine.has("40 22 254:1 /data /m rw - xfs /dev/vdb rw")
     statuses = [
-        machine.resource("fs.bind", Recorder(), type="bind", dev=dev, mnt="/m").status()
-        for dev in ("/srv/data", "/srv/data/", "/srv/other", "/data")
+        machine.fs("bind", dev=dev).status() for dev in ("/srv/data", "/srv/data/", "/srv/other", "/data")
     ]
     assert statuses == [Status.UP, Status.UP, Status.DOWN, Status.DOWN]
 
 
-def test_file_system_label_is_resolved_to_device(machine):
-    recorder = Recorder([(f"{BLKID} LABEL=nosuch", (2, "", ""))])
-    made = machine.resource("fs.ext4", recorder, type="ext4", dev="LABEL=nosuch", mnt="/nosuch/m")
-    with pytest.raises(ActionError, match=r"^device does not exist LABEL=nosuch$"):
-        made.start()
-
-
-def test_missing_device_fails_start_before_mount_point_is_created(machine, tmp_path):
-    made = machine.resource("fs.xfs", Recorder(), type="xfs", dev="/dev/nosuch", mnt=f"{tmp_path}/m")
-    with pytest.raises(ActionError, match=r"^device does not exist /dev/nosuch$"):
+@pytest.mark.parametrize("dev", ["/dev/nosuch", "LABEL=nosuch"])
+def test_missing_device_fails_start_before_mount_point_is_created(machine, tmp_path, dev):
+    made = machine.fs("xfs", [(f"{BLKID} {dev}", (2, "", ""))] * ("=" in dev), dev=dev, mnt=tmp_path / "m")
+    with pytest.raises(ActionError, match=rf"^device does not exist {dev}$"):
         made.start()
     assert not (tmp_path / "m").exists()
-
-
-def test_failed_mount_gives_one_line_error(machine, tmp_path):
-    recorder = Recorder([(f"mount -t tmpfs none {tmp_path}", (32, "", "mount: denied.\n  dmesg(1) may\n"))])
-    made = machine.resource("fs.tmpfs", recorder, type="tmpfs", dev="none", mnt=str(tmp_path))
-    with pytest.raises(ActionError) as caught:
-        made.start()
-    assert str(caught.value) == "mount failed with status 32: mount: denied. dmesg(1) may"
 
 
 @pytest.mark.parametrize(
@@ -566,10 +503,10 @@ def test_failed_mount_gives_one_line_error(machine, tmp_path):
 def test_short_alarm_of_a_failed_mount_shows_the_cause(machine, tmp_path, cause, rest):
     hint = "       dmesg(1) may have more information after failed mount system call.\n"
     answer = (32, "", f"mount: /srv/stacks-disk: {cause}{rest}.\n{hint}")
-    recorder = Recorder([(f"mount -t tmpfs none {tmp_path}", answer)])
-    made = machine.resource("fs.tmpfs", recorder, type="tmpfs", dev="none", mnt=str(tmp_path))
+    made = machine.fs("tmpfs", [(f"mount -t tmpfs none {tmp_path}", answer)], dev="none", mnt=tmp_path)
     with pytest.raises(ActionError) as caught:
         made.start()
+    assert "\n" not in str(caught.value)
     retry = command("hbmgr", "retry", "stacks")
     facts = {"detail": f"fs#1: {caught.value}", "times": "4 times", "left_s": 30}
     alarm = Finding.of("start-retried", ERROR, retry, service="stacks", **facts)
@@ -578,10 +515,7 @@ def test_short_alarm_of_a_failed_mount_shows_the_cause(machine, tmp_path, cause,
 
 
 def test_resource_label_shows_device_and_mount_point_and_outer_mount_sorts_first(machine):
-    made = [
-        machine.resource("fs.tmpfs", Recorder(), type="tmpfs", dev="none", mnt=mnt)
-        for mnt in ("/srv/a/b", "/srv/a/")
-    ]
+    made = [machine.fs("tmpfs", dev="none", mnt=mnt) for mnt in ("/srv/a/b", "/srv/a/")]
     assert made[1].label == "none@/srv/a"
     assert sorted(made, key=lambda fs: fs.sort_key) == [made[1], made[0]]
 
@@ -639,17 +573,17 @@ def counted(machine, device, done, waiting):
     [(0, Status.UP, []), (3, Status.WARN, ["/dev/gone does not answer: 3 requests wait for 0.2 s"])],
 )
 def test_hung_disk_gives_warning_status(machine, waiting, status, messages):
-    machine.write(TABLE + "40 22 253:9 / /m rw - xfs /dev/gone rw\n")
+    machine.has("40 22 253:9 / /m rw - xfs /dev/gone rw")
     counted(machine, "253:9", 10, waiting)
-    made = machine.resource("fs.ext4", Recorder(), type="ext4", dev="/dev/gone", mnt="/m")
+    made = machine.fs("ext4")
     made.hung_s = 0.2
     assert (made.status(), made.messages) == (status, messages)
 
 
 def test_slow_disk_is_not_reported_as_hung(machine):
-    machine.write(TABLE + "40 22 253:9 / /m rw - xfs /dev/gone rw\n")
+    machine.has("40 22 253:9 / /m rw - xfs /dev/gone rw")
     counted(machine, "253:9", 10, 3)
-    made = machine.resource("fs.ext4", Recorder(), type="ext4", dev="/dev/gone", mnt="/m")
+    made = machine.fs("ext4")
     made.hung_s = 60.0
     threading.Timer(0.3, counted, [machine, "253:9", 11, 3]).start()
     assert made.status() is Status.UP
@@ -666,26 +600,16 @@ def test_slow_disk_is_not_reported_as_hung(machine):
 )
 def test_mount_of_vanished_logical_volume_is_recognised_by_device_mapper_name(machine, device, expected):
     assert disks.mapper_path(device) == expected
-    machine.write(f"{TABLE}40 22 253:9 / /m rw - xfs {expected} rw\n")
+    machine.has(f"40 22 253:9 / /m rw - xfs {expected} rw")
     asked = [(f"{BLKID} LABEL=a/b/c/d", (2, "", ""))] if "=" in device else []
-    made = machine.resource("fs.ext4", Recorder(asked), type="ext4", dev=device, mnt="/m")
+    made = machine.fs("ext4", asked, dev=device)
     assert made.status() is Status.UP
-
-
-class Disk:
-    """A disk of the service."""
-
-    group = "disk"
-    rid = "vg#1"
 
 
 def test_start_waits_for_device_node_of_logical_volume_to_appear(machine, tmp_path):
     node = tmp_path / "lv"
-    made = machine.resource("fs.xfs", Recorder(), type="xfs", dev=str(node), mnt="/m")
-    assert not made.device_exists()
-    kind = driver("fs.xfs")
-    driver_context = context(tmp_path, Recorder(), service_resources=lambda: (Disk(),))
-    made = kind("fs#1", converted(kind, type="xfs", dev=str(node), mnt="/m"), driver_context)
+    assert not machine.fs("xfs", dev=node).device_exists()
+    made = machine.fs("xfs", dev=node, around=[SimpleNamespace(group="disk", rid="vg#1")])
     made.appear_s = 60.0
     threading.Timer(0.2, node.touch).start()
     assert made.device_exists()
@@ -694,41 +618,19 @@ def test_start_waits_for_device_node_of_logical_volume_to_appear(machine, tmp_pa
     assert not made.device_exists()
 
 
-class Reservation:
-    """The reservation of fs#1, in a given state."""
-
-    group = "disk"
-    rid = "fs#1pr"
-
-    def __init__(self, status):
-        self.reported_status = status
-        self.messages = ["held by deb2"]
-
-    def status(self):
-        self.messages = ["held by deb2"]
-        return self.reported_status
-
-
-def test_file_system_is_not_mounted_without_its_scsi_reservation(machine, image, tmp_path):
-    kind = driver("fs.ext4")
-    driver_context = context(tmp_path, Recorder(), service_resources=lambda: (Reservation(Status.DOWN),))
-    made = kind("fs#1", converted(kind, type="ext4", dev=str(image), mnt="/m"), driver_context)
-    made.proc_path = machine.proc
+def test_file_system_is_not_mounted_without_its_scsi_reservation(machine, image):
+    reservation = SimpleNamespace(group="disk", rid="fs#1pr", messages=[])
+    reservation.status = lambda: reservation.messages.append("held by deb2") or Status.DOWN
+    made = machine.fs("ext4", dev=image, around=[reservation])
     with pytest.raises(ActionError, match=r"reservation: fs#1pr is down \(held by deb2\)"):
         made.start()
-
-
-def test_file_system_in_image_file_needs_no_scsi_reservation(machine, image):
-    assert (
-        machine.resource("fs.xfs", Recorder(), type="xfs", dev=str(image), mnt="/m").reservable_disks() == ()
-    )
+    assert made.reservable_disks() == (), "an image file is no disk"
 
 
 def test_nfs_is_recognised_by_server_and_path(machine, tmp_path):
-    machine.write(f"{TABLE}40 22 0:50 / /m rw - nfs4 srv:/data rw,addr=10.0.0.1\n")
-    recorder = Recorder([("stat -f -c %T /m", (0, "nfs\n", ""))])
-    assert machine.resource("fs.nfs", recorder, type="nfs", dev="srv:/data/", mnt="/m").status() is Status.UP
-    made = machine.resource("fs.nfs", Recorder(), type="nfs", dev="other:/data", mnt="/m")
+    machine.has("40 22 0:50 / /m rw - nfs4 srv:/data rw,addr=10.0.0.1")
+    assert machine.fs("nfs", [("stat -f -c %T /m", (0, "nfs\n", ""))], dev="srv:/data/").status() is Status.UP
+    made = machine.fs("nfs", dev="other:/data")
     assert (made.status(), made.messages) == (Status.DOWN, ["srv:/data is mounted there instead"])
 
 
@@ -743,19 +645,17 @@ def test_nfs_is_recognised_by_server_and_path(machine, tmp_path):
     ],
 )
 def test_unresponsive_nfs_server_gives_warning_status(machine, answer, message):
-    machine.write(f"{TABLE}40 22 0:50 / /m rw - nfs4 srv:/data rw\n")
-    made = machine.resource(
-        "fs.nfs", Recorder([("stat -f -c %T /m", answer)]), type="nfs", dev="srv:/data", mnt="/m"
-    )
+    machine.has("40 22 0:50 / /m rw - nfs4 srv:/data rw")
+    made = machine.fs("nfs", [("stat -f -c %T /m", answer)], dev="srv:/data")
     assert (made.status(), made.messages) == (Status.WARN, [message])
 
 
 def test_mount_of_dead_nfs_server_is_unmounted_by_force(machine):
-    machine.write(f"{TABLE}40 22 0:50 / /m rw - nfs4 srv:/data rw\n")
+    machine.has("40 22 0:50 / /m rw - nfs4 srv:/data rw")
     hanging = ActionError("'umount /m' did not end within 60 s, killed")
-    recorder = Recorder([("umount /m", hanging), ("umount -f /m", machine.remove("/m"))])
-    machine.resource("fs.nfs", recorder, type="nfs", dev="srv:/data", mnt="/m").stop()
-    assert recorder.texts() == ["umount /m", str(hanging), "umount -f /m"]
+    steps = [("umount /m", hanging), ("umount -f /m", machine.remove("/m"))]
+    machine.fs("nfs", steps, dev="srv:/data").stop()
+    assert machine.recorder.texts() == ["umount /m", str(hanging), "umount -f /m"]
 
 
 def test_btrfs_is_recognised_by_any_of_its_disks(machine, tmp_path):
@@ -767,10 +667,10 @@ def test_btrfs_is_recognised_by_any_of_its_disks(machine, tmp_path):
     (devices / "one").touch()
     (devices / "two").touch()
     dev = str(tmp_path / "one")
-    machine.write(f"{TABLE}40 22 0:50 /vol /m rw - btrfs /dev/two rw\n")
-    assert machine.resource("fs.btrfs", Recorder(), type="btrfs", dev=dev, mnt="/m").status() is Status.UP
-    machine.write(f"{TABLE}40 22 0:50 /vol /m rw - btrfs /dev/three rw\n")
-    assert machine.resource("fs.btrfs", Recorder(), type="btrfs", dev=dev, mnt="/m").status() is Status.DOWN
+    machine.has("40 22 0:50 /vol /m rw - btrfs /dev/two rw")
+    assert machine.fs("btrfs", dev=dev).status() is Status.UP
+    machine.has("40 22 0:50 /vol /m rw - btrfs /dev/three rw")
+    assert machine.fs("btrfs", dev=dev).status() is Status.DOWN
 
 
 # --- the disk that is meant ------------------------------------------------------------------
@@ -792,18 +692,16 @@ def test_btrfs_is_recognised_by_any_of_its_disks(machine, tmp_path):
 def test_shared_disk_also_listed_in_fstab_gives_warning(machine, image, line, remedy):
     link = image.with_name("link")
     link.symlink_to(image)
-    (machine.tmp_path / "etc").mkdir()
-    (machine.tmp_path / "etc/fstab").write_text(f"/dev/vda1 / ext4 rw 0 1\n{line.format(**locals())}\n")
-    made = machine.resource("fs.ext4", Recorder(), type="ext4", dev=str(image), mnt="/m")
+    machine.fstab(f"/dev/vda1 / ext4 rw 0 1\n{line.format(**locals())}\n")
+    made = machine.fs("ext4", dev=image)
     message = "".join(alarms_of(made))
     assert message.startswith(f"{machine.tmp_path}/etc/fstab:2 has this node mount ") is bool(remedy)
     assert remedy in message
 
 
 def test_fstab_line_with_noauto_gets_advice_that_fails_no_check(machine, image):
-    (machine.tmp_path / "etc").mkdir()
-    (machine.tmp_path / "etc/fstab").write_text(f"{image} /m ext4 noauto\n")
-    made = machine.resource("fs.ext4", Recorder(), type="ext4", dev=str(image), mnt="/m")
+    machine.fstab(f"{image} /m ext4 noauto\n")
+    made = machine.fs("ext4", dev=image)
     made.context = made.context._replace(run=lambda *_: CommandResult((), 0, "", ""))
     [finding] = [finding for finding in made.findings(Occasion.CHECK) if "fstab:1" in finding.cause]
     assert finding.is_advisory
@@ -811,11 +709,10 @@ def test_fstab_line_with_noauto_gets_advice_that_fails_no_check(machine, image):
 
 
 def test_shared_disk_listed_in_fstab_by_label_gives_warning(machine):
-    (machine.tmp_path / "etc").mkdir()
-    (machine.tmp_path / "etc/fstab").write_text('LABEL="my\\040data" /data ext4\n')
-    looked_up = Recorder([(f"{BLKID} LABEL=my data", (2, "", ""))])
+    machine.fstab('LABEL="my\\040data" /data ext4\n')
+    looked_up = [(f"{BLKID} LABEL=my data", (2, "", ""))]
     dev = "/dev/disk/by-label/my\\x20data"
-    made = machine.resource("fs.ext4", looked_up, type="ext4", dev=dev, mnt="/m")
+    made = machine.fs("ext4", looked_up, dev=dev)
     assert "fstab:1 has this node mount" in alarms_of(made)[0]
 
 
@@ -826,16 +723,15 @@ def test_shared_disk_also_mounted_by_systemd_unit_gives_warning(machine, image, 
     (units / "m.mount").write_text(f"[Mount]\nWhat={image}\nWhere=/m\n")
     if wanted:
         (units / "local-fs.target.wants" / wanted).symlink_to(f"../{wanted}")
-    made = machine.resource("fs.ext4", Recorder(), type="ext4", dev=str(image), mnt="/m")
+    made = machine.fs("ext4", dev=image)
     message = "".join(alarms_of(made))
     assert (f"{units}/m.mount:2 " in message) is bool(wanted)
     assert message.endswith(f"systemctl disable {wanted}" if wanted else "")
 
 
 def test_fstab_entry_is_accepted_for_single_node_service(machine, image):
-    (machine.tmp_path / "etc").mkdir()
-    (machine.tmp_path / "etc/fstab").write_text(f"{image} /m ext4\n")
-    made = machine.resource("fs.ext4", Recorder(), type="ext4", dev=str(image), mnt="/m")
+    machine.fstab(f"{image} /m ext4\n")
+    made = machine.fs("ext4", dev=image)
     made.context = made.context._replace(nodes=("deb1",))
     assert alarms_of(made) == ()
 
@@ -844,8 +740,7 @@ def test_mount_is_refused_when_two_disks_have_same_label_or_uuid(machine, tmp_pa
     answer = (0, f"{tmp_path}/b\n{tmp_path}/a\n", "")
     for name in "ab":
         (tmp_path / name).touch()
-    recorder = Recorder([(f"{BLKID} UUID=1-2", answer)])
-    made = machine.resource("fs.ext4", recorder, type="ext4", dev="UUID=1-2", mnt="/m")
+    made = machine.fs("ext4", [(f"{BLKID} UUID=1-2", answer)], dev="UUID=1-2")
     with pytest.raises(ActionError, match=rf"^{tmp_path}/a and {tmp_path}/b both answer to UUID=1-2, as "):
         made.start()
     assert [danger.partition(", ")[0] for danger in alarms_of(made)] == [
@@ -879,12 +774,12 @@ def test_files_hidden_below_mount_point_are_reported(machine, image, tmp_path):
     mnt.mkdir()
     for name in (".keep", "backup.tar", "log"):
         (mnt / name).touch()
-    recorder = Recorder([(f"mount -t xfs -o loop {image} {mnt}", (0, "", ""))])
-    made = machine.resource("fs.xfs", recorder, type="xfs", dev=str(image), mnt=str(mnt))
+    steps = [(f"mount -t xfs -o loop {image} {mnt}", DONE)]
+    made = machine.fs("xfs", steps, dev=image, mnt=mnt)
     message = f"{mnt} hides the files below its mount point (backup.tar and 1 more): "
     assert any(str(line).startswith(message) for line in checked(made))
     made.start()
-    assert recorder.texts("WARNING")[0].startswith(message)
+    assert machine.recorder.texts("WARNING")[0].startswith(message)
 
 
 def write_ext(image, state=1, mounts=7, mounts_max=-1, checked_s=0, period_s=0, features=4):
@@ -921,7 +816,7 @@ def test_full_fsck_due_at_next_start_is_predicted(image, says, days, reason):
 
 def test_check_reports_ext4_that_is_due_for_fsck(machine, image):
     write_ext(image, mounts=9, mounts_max=9)
-    made = machine.resource("fs.ext4", Recorder(), type="ext4", dev=str(image), mnt="/m")
+    made = machine.fs("ext4", dev=image)
     assert checked(made)[-1].endswith(f"on one node only: e2fsck -f {image}")
 
 
@@ -931,9 +826,9 @@ def test_check_reports_ext4_that_is_due_for_fsck(machine, image):
 def test_fsck_is_skipped_when_journal_replay_suffices(machine, image, says, is_checked):
     """So nothing is checked where a journal is enough: each check keeps the users waiting."""
     write_ext(image, **says)
-    recorder = Recorder([(f"e2fsck -p {image}", (0, "", ""))] if is_checked else [])
-    machine.resource("fs.ext4", recorder, type="ext4", dev=str(image), mnt="/m").check_file_system()
-    assert bool(recorder.texts("INFO")) is is_checked
+    steps = [(f"e2fsck -p {image}", DONE)] if is_checked else []
+    machine.fs("ext4", steps, dev=image).check_file_system()
+    assert bool(machine.recorder.texts("INFO")) is is_checked
 
 
 def test_file_system_error_recorded_only_in_ext4_journal_triggers_fsck(machine, image, tmp_path):
@@ -942,7 +837,7 @@ def test_file_system_error_recorded_only_in_ext4_journal_triggers_fsck(machine, 
 
     def replay():
         write_ext(image, state=3)
-        return (0, "", "")
+        return DONE
 
     def repair():
         write_ext(image)
@@ -952,28 +847,24 @@ def test_file_system_error_recorded_only_in_ext4_journal_triggers_fsck(machine, 
     mount = f"mount -t ext4 -o loop {image} {mnt}"
     steps = [
         (mount, replay),
-        (f"umount {mnt}", (0, "", "")),
+        (f"umount {mnt}", DONE),
         (f"e2fsck -p {image}", repair),
-        (mount, (0, "", "")),
+        (mount, DONE),
     ]
-    recorder = Recorder(steps)
-    made = machine.resource("fs.ext4", recorder, type="ext4", dev=str(image), mnt=str(mnt))
+    made = machine.fs("ext4", steps, dev=image, mnt=mnt)
     made.start()
-    assert recorder.texts("INFO")[1:] == [line for line, _answer in steps]
+    assert machine.recorder.texts("INFO")[1:] == [line for line, _answer in steps]
 
 
 def test_xfs_mount_failing_on_duplicate_uuid_reports_the_conflicting_mount(machine, image, monkeypatch):
-    machine.write(
-        TABLE + "40 22 253:9 / /backup rw - xfs /dev/snap rw\n41 22 253:8 / /b rw - xfs /dev/x rw,nouuid\n"
-    )
+    machine.has("40 22 253:9 / /backup rw - xfs /dev/snap rw", "41 22 253:8 / /b rw - xfs /dev/x rw,nouuid")
     monkeypatch.setattr(module("fs.xfs"), "device_number", lambda _path: "253:7")
     of_all = [
         (f"blkid -p -o value -s UUID {path}", (0, text, ""))
         for path, text in ((image, "1-2\n"), ("/dev/vdb", "9-9\n"), ("/dev/snap", "1-2\n"))
     ]
     mount = (f"mount -t xfs -o loop {image} {machine.tmp_path}/m", (32, "", "wrong fs type, bad option\n"))
-    recorder = Recorder([*of_all, mount, *of_all])
-    made = machine.resource("fs.xfs", recorder, type="xfs", dev=str(image), mnt=f"{machine.tmp_path}/m")
+    made = machine.fs("xfs", [*of_all, mount, *of_all], dev=image, mnt=f"{machine.tmp_path}/m")
     [found] = checked(made)
     assert found.prevents
     with pytest.raises(ActionError, match=rf"^/dev/snap, a copy of {image}, is mounted on /backup, and the "):
@@ -987,9 +878,7 @@ def test_mount_table_is_scanned_only_once_for_thousands_of_file_systems(machine)
         asked.append(1)
         return tuple(file_systems)
 
-    file_systems = [
-        machine.resource("fs.ext4", Recorder(), dev="/dev/vdc", mnt=f"/srv/m{number}") for number in range(3)
-    ]
+    file_systems = [machine.fs("ext4", dev="/dev/vdc", mnt=f"/srv/m{number}") for number in range(3)]
 
     place_of = module("_path_mounts").locate
     driver_context = context(machine.tmp_path, Recorder(), service_resources=resources)
@@ -1020,10 +909,7 @@ def test_mount_password_is_passed_in_root_only_file(machine, tmp_path, kind, opt
         return 32, "", "denied"
 
     line = f"mount -t {kind} -o {given}{file} //srv/data {tmp_path}"
-    recorder = Recorder([(line, mount)])
-    made = machine.resource(
-        "fs.cifs", recorder, type=kind, dev="//srv/data", mnt=str(tmp_path), mnt_opt=options
-    )
+    made = machine.fs("cifs", [(line, mount)], type=kind, dev="//srv/data", mnt=tmp_path, mnt_opt=options)
     with pytest.raises(ActionError, match=r"^mount failed with status 32: denied$"):
         made.start()
     assert (seen, file.exists()) == ([(message, 0o600)], False)

@@ -53,7 +53,7 @@ def test_unresponsive_path_is_reported_in_status_message(multipath):
 
 
 @pytest.mark.parametrize("paths", [("sda",), ("sda", "sdb")])
-def test_start_registers_key_again_after_login_through_new_initiator_port(tmp_path, paths):
+def test_start_replaces_and_stop_clears_the_key_of_a_former_initiator_port(tmp_path, paths):
     disk = SharedDisk(tmp_path, paths)
     node = Node(disk, "deb1")
     start(node)
@@ -73,12 +73,6 @@ def test_start_registers_key_again_after_login_through_new_initiator_port(tmp_pa
     assert len(reservation.held()) == 1
     stop(node)
     assert (disk.keys, disk.holder, disk.tags) == ([], None, [])
-
-
-@pytest.mark.parametrize("paths", [("sda",), ("sda", "sdb")])
-def test_stop_clears_keys_left_by_previous_initiator_port(tmp_path, paths):
-    disk = SharedDisk(tmp_path, paths)
-    node = Node(disk, "deb1")
     start(node)
     node.power_cut()
     node.log_in_anew()

@@ -1,12 +1,10 @@
 """md RAID arrays: their state in the kernel, udev's names, and mdadm's output."""
 
-import sys
-
 import pytest
 
 from opensvc_hb.agent.resource import ActionError, Holding, HoldingKind, Status
 from opensvc_hb.linux.tracking.still_held import NodeHoldings
-from tests.unit.driver_loader import Recorder, checked, context, converted, driver
+from tests.unit.driver_loader import Recorder, checked, context, converted, driver, module
 
 UUID = "c9b9b3c4:00d1e2f3:0a1b2c3d:4e5f6071"
 ASSEMBLE, STOP = f"mdadm --assemble /dev/md/c9b9b3c400d1e2f3 --uuid={UUID}", "mdadm --stop /dev/md127"
@@ -82,23 +80,16 @@ def test_takeover_assembles_an_array_again_that_the_spare_node_had_assembled(tmp
     assert node.resource.status() is Status.UP
 
 
-def test_start_keeps_an_array_that_a_program_has_open_and_warns(tmp_path):
-    node = Node(tmp_path, [(STOP, BUSY)] * 5, cluster=True)
+@pytest.mark.parametrize("is_mounted", [False, True])
+def test_start_keeps_an_array_that_is_in_use_and_warns_unless_it_is_mounted(
+    tmp_path, monkeypatch, is_mounted
+):
+    monkeypatch.setattr(module("disk.md"), "is_claimed", lambda _path: is_mounted)
+    node = Node(tmp_path, [] if is_mounted else [(STOP, BUSY)] * 5, cluster=True)
     node.assembled()
     node.resource.start()
-    assert "mdadm cannot stop it: it is used as it is" in node.recorder.texts("WARNING")[-1]
-    assert not node.resource.activated
-    assert node.resource.status() is Status.UP
-
-
-def test_start_does_not_try_to_stop_an_array_that_is_mounted(tmp_path, monkeypatch):
-    monkeypatch.setattr(sys.modules[driver("disk.md").__module__], "is_claimed", lambda _path: True)
-    node = Node(tmp_path, cluster=True)
-    node.assembled()
-    node.resource.start()
-    assert node.recorder.ran == []
-    assert not node.resource.activated
-    assert node.resource.status() is Status.UP
+    assert is_mounted or "mdadm cannot stop it: it is used as it is" in node.recorder.texts("WARNING")[-1]
+    assert (node.resource.activated, node.resource.status()) == (False, Status.UP)
 
 
 def test_array_that_cannot_be_stopped_counts_as_still_active(tmp_path):
@@ -134,8 +125,7 @@ def test_degraded_array_is_reported(tmp_path, state, degraded, status, message):
 )
 def test_array_that_boot_would_assemble_automatically_gives_warning(tmp_path, monkeypatch, text, is_reported):
     """Two nodes would write to the same disks, with nothing mounted."""
-    module = __import__(driver("disk.md").__module__, fromlist=["installed"])
-    monkeypatch.setattr(module, "is_installed", lambda _program: True)
+    monkeypatch.setattr(module("disk.md"), "is_installed", lambda _program: True)
     node = Node(tmp_path, [(EXAMINE, (0, FOUND, ""))])
     (tmp_path / "mdadm.conf").write_text(text)
     findings = checked(node.resource)
@@ -145,8 +135,7 @@ def test_array_that_boot_would_assemble_automatically_gives_warning(tmp_path, mo
 
 
 def test_missing_array_disks_are_reported_before_takeover(tmp_path, monkeypatch):
-    module = __import__(driver("disk.md").__module__, fromlist=["installed"])
-    monkeypatch.setattr(module, "is_installed", lambda _program: True)
+    monkeypatch.setattr(module("disk.md"), "is_installed", lambda _program: True)
     node = Node(tmp_path, [(EXAMINE, (0, "", ""))])
     (tmp_path / "mdadm.conf").write_text("AUTO -all\n")
     (concern,) = checked(node.resource)

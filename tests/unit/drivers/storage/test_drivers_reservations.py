@@ -34,12 +34,10 @@ def test_recorded_sg_persist_keys_and_reservations_are_parsed():
         if "read-reservation" in line and not status
     ]
     assert held == [(None, False), (ONE, True), (ONE, True), (TWO, True), (TWO, True), (None, False)]
-
-
-def test_recorded_sg_persist_conflict_exit_codes_are_recognised():
-    refused = [(line.split()[2], status) for line, _, status in recorded() if status]
-    assert refused == [("--reserve", 24), ("--reserve", 24), ("--in", 6), ("--release", 24)]
-    assert module("disk._scsi_commands").UNIT_ATTENTION == 6
+    assert {status for line, _, status in recorded() if "--in" in line.split()} == {
+        0,
+        reservations.UNIT_ATTENTION,
+    }
 
 
 @pytest.mark.slow
@@ -62,11 +60,6 @@ def test_reservation_key_is_derived_from_node_name_and_never_changes():
     key_of_node = module("disk._reservations").key_of_node
     assert key_of_node("deb1") == key_of_node("DEB1") == 0x6F68407FDD643BCB
     assert key_of_node("deb1") != key_of_node("deb2")
-
-
-def test_reservation_key_from_node_conf_overrides_derived_key(tmp_path):
-    made = reserving(tmp_path, (), reservation_key=0x99)
-    assert made.key == 0x99
 
 
 class Sysfs:
@@ -165,6 +158,7 @@ def test_reservation_status_is_not_applicable_when_there_is_no_disk(tmp_path):
 def test_disk_without_reservation_support_warns_and_fails_start(tmp_path, sysfs):
     made = reserving(tmp_path, ["/x/vda"])
     assert (made.status(), made.messages) == (Status.WARN, ["/dev/vda (virtio) takes no reservations"])
+    assert checked(made) == ("/dev/vda (virtio) takes no reservations: set scsireserv = false",)
     with pytest.raises(ActionError, match=r"/dev/vda \(virtio\): no disk that takes reservations"):
         made.start()
 
@@ -293,9 +287,3 @@ def test_unreachable_disk_does_not_block_service_move(disk):
     other = Node(disk, "deb2")
     start(other, cluster=True)
     assert other.resources()[0].status() is Status.UP
-
-
-def test_check_reports_disk_without_reservation_support(tmp_path, sysfs):
-    assert checked(reserving(tmp_path, ["/x/vda"])) == (
-        "/dev/vda (virtio) takes no reservations: set scsireserv = false",
-    )

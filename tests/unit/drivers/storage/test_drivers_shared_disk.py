@@ -222,19 +222,15 @@ def test_interleaved_manual_starts_activate_at_most_one_node(first):
             assert sum(node.using for node in nodes) < 2
 
 
-@pytest.mark.parametrize("count", range(40))
-def test_takeover_gets_disk_at_any_point_during_start_on_other_node(count, tmp_path):
-    disk = SharedDisk(tmp_path)
-    one, two = Stepper(disk, "deb1", reserve=True), Stepper(disk, "deb2", reserve=True)
-    one.begin(CLUSTER)
-    for _ in range(count):
-        one.step()
-    two.begin(CLUSTER)
-    two.finish()
-    assert two.using
-    assert two.node.may_write
-    while one.busy:
-        one.step()
-        check([one, two], reserve=True)
-    writers = [each.node.name for each in (one, two) if each.using and each.node.may_write]
-    assert len(writers) == 1
+def test_takeover_gets_disk_at_any_point_during_start_on_other_node():
+    for count in range(COMMANDS_MAX):
+        with two_nodes(reserve=True) as (one, two):
+            played([(0, CLUSTER, count)], True, [one, two])
+            was_busy = one.busy
+            two.begin(CLUSTER)
+            two.finish()
+            assert (two.using, two.node.may_write) == (True, True), count
+            finished([one, two], True)
+            assert sum(each.using and each.node.may_write for each in (one, two)) == 1, count
+        if not was_busy:
+            break

@@ -47,16 +47,13 @@ def test_status_matches_recorded_lvm_reports(tmp_path, name, status, messages):
     assert (made.status(), made.messages) == (status, messages)
 
 
-def test_volume_group_of_another_system_id_warns_with_lvm_message(tmp_path):
+def test_volume_group_with_the_system_id_or_the_tag_of_another_node_gives_warning(tmp_path):
     made = vg(tmp_path, answering("foreign_system"))
     assert made.status() is Status.WARN
     assert made.messages == [
         "vgs: Cannot access VG vg-data with system ID other with unknown local system ID. "
         "Run vgchange --systemid '' on the host that owns it."
     ]
-
-
-def test_volume_group_active_under_tag_of_another_node_gives_warning(tmp_path):
     made = vg(tmp_path, answering("active"), node="deb2.opensvc.com")
     assert made.status() is Status.WARN
     assert made.messages == ["active here, though it has the tag of deb1.opensvc.com"]
@@ -90,11 +87,6 @@ def test_disks_to_reserve_are_physical_volumes_of_group(tmp_path):
     assert vg(tmp_path, answering("inactive")).reservable_disks() == ("/dev/loop0", "/dev/vmlab-shared0")
     assert vg(tmp_path, answering("disk_missing")).reservable_disks() == ("/dev/vmlab-shared0",)
     assert vg(tmp_path, answering("absent")).reservable_disks() == ()
-
-
-def test_volume_group_is_included_in_resources_that_self_fencing_checks(tmp_path):
-    held = vg(tmp_path, answering("absent")).holds()
-    assert [(holding.kind, holding.name) for holding in held] == [(HoldingKind.VOLUME_GROUP, GROUP)]
 
 
 LIST = {"event_activation": "1"}
@@ -257,8 +249,16 @@ def disk(tmp_path):
     return SharedDisk(tmp_path)
 
 
-def test_volume_group_start_and_stop_log_same_lines_as_opensvc(disk):
-    node = Node(disk, "deb1", reserve=False)
+@pytest.fixture
+def node(disk):
+    return Node(disk, "deb1", reserve=False)
+
+
+def changes_of(node):
+    return [line for line in node.ran if line.startswith("vgchange")]
+
+
+def test_volume_group_start_and_stop_log_same_lines_as_opensvc(disk, node):
     start(node)
     assert (disk.tags, node.active) == (["deb1"], True)
     start(node)
@@ -279,12 +279,11 @@ def test_volume_group_start_and_stop_log_same_lines_as_opensvc(disk):
     ]
 
 
-def test_lvm_tag_of_other_node_blocks_manual_start_and_is_replaced_in_takeover(disk):
+def test_lvm_tag_of_other_node_blocks_manual_start_and_is_replaced_in_takeover(disk, node):
     disk.tags = ["deb2"]
-    node = Node(disk, "deb1", reserve=False)
     with pytest.raises(ActionError, match=r"vg1 has the tag of deb2: it may be active there\. use --force"):
         start(node)
-    assert not any(line.startswith("vgchange") for line in node.ran)
+    assert changes_of(node) == []
     start(node, cluster=True)
     assert node.texts("WARNING") == ["vg1 had the tag of deb2: replaced"]
     assert "vgchange --deltag @deb2 --addtag @deb1 vg1" in node.ran
@@ -303,65 +302,44 @@ def test_returning_node_cannot_activate_volume_group_after_takeover(disk):
     assert (one.active, two.active) == (False, True)
 
 
-def test_lvm_tag_of_other_node_appearing_before_activation_aborts_start(disk):
-    def other_node_writes_first(argv):
-        if "--addtag" in argv:
-            disk.tags.append("deb2")
+@pytest.mark.parametrize("before", ["vgchange --addtag", "vgchange -a y"])
+def test_lvm_tag_that_the_other_node_writes_during_the_start_aborts_it(disk, node, before):
+    def other_node_writes(argv):
+        if " ".join(argv).startswith(before):
+            disk.tags[:] = ["deb2"]
 
-    node = Node(disk, "deb1", reserve=False, gate=other_node_writes_first)
+    node.gate = other_node_writes
     with pytest.raises(ActionError, match="vg1 now has the tag of deb2: another node is taking it"):
         start(node)
     assert (disk.tags, node.active) == (["deb2"], False)
 
 
-def test_lvm_tag_replaced_by_peer_while_node_was_stalled_aborts_start(disk):
-    def takeover(argv):
-        if argv[:3] == ["vgchange", "-a", "y"]:
-            disk.tags[:] = ["deb2"]
-
-    node = Node(disk, "deb1", reserve=False, gate=takeover)
-    with pytest.raises(ActionError, match="now has the tag of deb2"):
-        start(node)
-    assert (disk.tags, node.active) == (["deb2"], False)
-
-
-def test_volume_group_activated_at_boot_is_deactivated_before_takeover(disk):
-    """Volumes that were active here all along may have changed since; they are activated anew."""
-    disk.tags = ["deb2"]
-    node = Node(disk, "deb1", reserve=False)
-    node.active = True
-    start(node, cluster=True)
-    changes = [line for line in node.ran if line.startswith("vgchange")]
-    assert changes == [
-        "vgchange -a n vg1",
-        "vgchange --deltag @deb2 --addtag @deb1 vg1",
-        "vgchange -a y vg1",
-    ]
-
-
 @pytest.mark.parametrize(
-    ("in_use", "command"), [(False, "vgchange -a n vg1"), (True, "vgchange --refresh vg1")]
+    ("tags", "in_use", "first", "second"),
+    [
+        (["deb2"], False, "-a n", "--deltag @deb2 --addtag @deb1"),
+        ([], False, "-a n", "--addtag @deb1"),
+        ([], True, "--refresh", "--addtag @deb1"),
+    ],
 )
-def test_start_after_a_clean_stop_elsewhere_reads_the_layout_of_an_active_group_again(disk, in_use, command):
-    node = Node(disk, "deb1", reserve=False)
-    node.active = True
-    node.in_use = in_use
+def test_start_reads_the_layout_of_an_active_group_again(node, tags, in_use, first, second):
+    """The other node may have changed the volumes since the boot activated them here."""
+    node.disk.tags, node.active, node.in_use = tags, True, in_use
     start(node, cluster=True)
-    changes = [line for line in node.ran if line.startswith("vgchange")]
-    assert changes == [command, "vgchange --addtag @deb1 vg1", "vgchange -a y vg1"]
+    assert changes_of(node) == [f"vgchange {words} vg1" for words in (first, second, "-a y")]
 
 
 @pytest.mark.parametrize(("tags", "changes"), [([], ["vgchange -a n vg1"]), (["deb1"], [])])
-def test_active_group_is_deactivated_for_an_installed_agent_unless_it_is_this_nodes(disk, tags, changes):
+def test_active_group_is_deactivated_for_an_installed_agent_unless_it_is_this_nodes(
+    disk, node, tags, changes
+):
     disk.tags = tags
-    node = Node(disk, "deb1", reserve=False)
     node.active = True
     node.resources()[0].forget_layout()
-    assert [line for line in node.ran if line.startswith("vgchange")] == changes
+    assert changes_of(node) == changes
 
 
-def test_stop_of_volume_group_in_use_fails_after_three_tries(disk):
-    node = Node(disk, "deb1", reserve=False)
+def test_stop_of_volume_group_in_use_fails_after_three_tries(disk, node):
     start(node)
     node.in_use = True
     with pytest.raises(ActionError, match=r"vg1 cannot be deactivated: .*contains a filesystem in use"):
@@ -411,9 +389,8 @@ def test_stop_fails_when_vanished_volume_group_has_open_volume(tmp_path):
         made.stop()
 
 
-def test_stop_removes_volumes_that_another_node_has_deleted(tmp_path, disk):
+def test_stop_removes_volumes_that_another_node_has_deleted(tmp_path, node):
     kernel = kernel_with_volumes(tmp_path)
-    node = Node(disk, "deb1", reserve=False)
     made = vg(tmp_path, lambda argv, limit_s: (kernel if argv[0] == "dmsetup" else node.run)(argv, limit_s))
     assert made.held()
     made.stop()
@@ -432,6 +409,7 @@ def test_failed_stop_names_the_mount_that_keeps_the_group_busy(tmp_path):
 
 def test_active_logical_volumes_count_as_still_in_use(tmp_path):
     made = vg(tmp_path, answering("absent"))
+    assert [(holding.kind, holding.name) for holding in made.holds()] == [(HoldingKind.VOLUME_GROUP, GROUP)]
     assert made.held() == ()
     for number, name in enumerate(["vg--data-lv--one", "vg--data-lv--one-real", "vg-data"]):
         volume = tmp_path / f"sys/block/dm-{number}/dm"

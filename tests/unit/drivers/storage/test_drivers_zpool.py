@@ -10,11 +10,9 @@ FOREIGN = (
     "Last accessed by n2 (hostid=1a2b3c4d) at Mon Feb  5 11:16:40 2024\n"
     "The pool can be imported, use 'zpool import -f' to import the pool.\n"
 )
-IMPORT, FORCED, EXPORT = (
-    "zpool import -o cachefile=none tank",
-    "zpool import -f -o cachefile=none tank",
-    "zpool export tank",
-)
+BUSY = (1, "", "cannot unmount '/tank': pool or dataset is busy\n")
+IMPORT, FORCED = "zpool import -o cachefile=none tank", "zpool import -f -o cachefile=none tank"
+EXPORT = "zpool export tank"
 
 
 class Kernel:
@@ -42,8 +40,7 @@ class Kernel:
 
 def test_start_imports_zfs_pool_and_stop_exports_it(tmp_path):
     kernel = Kernel(tmp_path)
-    busy = (1, "", "cannot unmount '/tank': pool or dataset is busy\n")
-    kernel.recorder.transcript = [(IMPORT, kernel.imports), (EXPORT, busy), (EXPORT, kernel.exports)]
+    kernel.recorder.transcript = [(IMPORT, kernel.imports), (EXPORT, BUSY), (EXPORT, kernel.exports)]
     pool = kernel.resource
     assert (pool.status(), pool.held()) == (Status.DOWN, ())
     pool.start()
@@ -66,8 +63,7 @@ def test_takeover_force_imports_pool_of_dead_node_but_manual_start_does_not(tmp_
 
 
 def test_pool_that_cannot_be_exported_counts_as_still_active(tmp_path):
-    busy = (1, "", "cannot unmount '/tank': pool or dataset is busy\n")
-    kernel = Kernel(tmp_path, [(EXPORT, busy)] * 3)
+    kernel = Kernel(tmp_path, [(EXPORT, BUSY)] * 3)
     kernel.imports()
     with pytest.raises(ActionError, match="pool or dataset is busy"):
         kernel.resource.stop()
@@ -85,8 +81,7 @@ def test_degraded_pool_is_reported(tmp_path, state, status):
     assert kernel.resource.messages == [f"{state.lower()}: see zpool status tank"]
 
 
-def test_invalid_pool_names_are_refused(tmp_path):
-    del tmp_path
+def test_invalid_pool_names_are_refused():
     for name in ("mirror-1", "log", "1tank", "tank/data", "a b"):
         with pytest.raises(ValueError, match="is not the name of a pool"):
             converted(driver("disk.zpool"), name=name)
