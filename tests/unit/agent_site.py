@@ -5,11 +5,17 @@ one common list, and fails on demand: the agent under test is the real one, driv
 by path.
 """
 
+import os
 import re
+import subprocess
+import sys
+import textwrap
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
+from opensvc_hb.agent.actions.run import run_action
+from opensvc_hb.agent.actions.sequences import Options
 from opensvc_hb.agent.resource import CommandResult, ToolMissingError
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.node.paths import Root
@@ -75,6 +81,15 @@ class Fake(Resource):
 FAMILIES = {"fs": "fs", "ip": "ip", "disk": "disk.fake", "share": "share.fake", "container": "container.fake"}
 
 
+REPOSITORY = Path(__file__).resolve().parents[2]
+
+
+def write_script(path: Path, text: str) -> Path:
+    path.write_text(text)
+    path.chmod(0o755)
+    return path
+
+
 class Site:
     """One node: files, services, and the messages.
 
@@ -99,10 +114,37 @@ class Site:
 
     def launch(self, script: str) -> None:
         """Give it the service `svc`, which is a launcher alone, with this script."""
-        launcher = self.top / "launcher"
-        launcher.write_text(script)
-        launcher.chmod(0o755)
+        write_script(self.top / "launcher", script)
         self.service("svc", APP)
+
+    def extend_driver(self, family: str, text: str) -> None:
+        """Add attributes or methods to the class of a fake driver."""
+        with (self.root.etc / f"drivers/resource/{family}/fake.py").open("a") as file:
+            file.write(f"\n{textwrap.indent(text, '    ')}\n")
+
+    def act(self, action: str, name: str = "svc", **options: Any) -> int:
+        loader = self.loader
+        service = loader.service(name, options.get("cluster", False))
+        return run_action(loader, service, action, Options(**options))
+
+    def complaints(self, text: str, suffix: str = ".env") -> tuple[list[str], list[str]]:
+        """Return the errors and notices of `validate config`, without the file's folder."""
+        errors, notices = self.loader.validate(self.service("svc", text, suffix))
+        folder = f"{self.root.etc}/"
+        return [str(e).replace(folder, "") for e in errors], [str(n).replace(folder, "") for n in notices]
+
+    @property
+    def variables(self) -> dict[str, str]:
+        """The variables that make a program run on this node."""
+        return {"OSVC_ROOT": str(self.top), "OSVC_NODENAME": self.node, "PYTHONPATH": str(REPOSITORY)}
+
+    def python(self, *arguments: str, text: str = "") -> subprocess.CompletedProcess[str]:
+        """Run a new Python process on this node, with `text` as its input."""
+        argv = [sys.executable, *arguments]
+        environment = os.environ | self.variables
+        return subprocess.run(
+            argv, env=environment, input=text, capture_output=True, text=True, timeout=120, check=False
+        )
 
     @property
     def loader(self) -> Loader:
@@ -149,4 +191,6 @@ class Site:
 
 
 BASE = "[DEFAULT]\nservice_type = DEV\nnodes = n1 n2\n"
+HEARTBEAT = "[hb#0]\ntype = OpenHA\n"
+FS = "[fs#1]\ntype = fake\nfile = FILE:up\n"
 APP = BASE + "[app#1]\nscript = FILE:launcher\nstart = 1\nstop = 1\ncheck = 1\n"

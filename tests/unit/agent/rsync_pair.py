@@ -5,10 +5,9 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.unit.agent_site import Site
+from tests.unit.agent_site import Site, write_script
 from tests.waiting import LIMIT_S, PROGRESS_LINE
 
-REPOSITORY = Path(__file__).resolve().parents[3]
 FS = "[fs#1]\ntype = fake\nfile = FILE:up\n"
 SSH = """#!/bin/sh
 # ssh [-o OPTION]... [--] NODE COMMAND...: runs it here, as that node; a node without a root is away
@@ -44,29 +43,20 @@ class Pair:
         self.n2 = Site(self._root("n2"), "n2")
         self.programs = top / "bin"
         self.programs.mkdir()
-        self._program("ssh", SSH.replace("{top}", str(top)))
-        self._program("svcmgr", f'#!/bin/sh\nexec {sys.executable} -m opensvc_hb.cli.svcmgr "$@"\n')
+        write_script(self.programs / "ssh", SSH.replace("{top}", str(top)))
+        write_script(
+            self.programs / "svcmgr", f'#!/bin/sh\nexec {sys.executable} -m opensvc_hb.cli.svcmgr "$@"\n'
+        )
 
     def _root(self, name: str) -> Path:
         (self.top / name).mkdir()
         return self.top / name
 
-    def _program(self, name: str, text: str) -> None:
-        path = self.programs / name
-        path.write_text(text)
-        path.chmod(0o755)
-
     def argv(self, *arguments: str, module: str = "svcmgr") -> list:
         return [sys.executable, "-m", f"opensvc_hb.cli.{module}", *arguments]
 
     def environment(self, site: Site) -> dict:
-        return {
-            **os.environ,
-            "OSVC_ROOT": str(site.top),
-            "OSVC_NODENAME": site.node,
-            "PYTHONPATH": str(REPOSITORY),
-            "PATH": f"{self.programs}:{os.environ['PATH']}",
-        }
+        return {**os.environ, **site.variables, "PATH": f"{self.programs}:{os.environ['PATH']}"}
 
     def call(self, *arguments: str, site=None, module: str = "svcmgr"):
         done = subprocess.run(

@@ -14,11 +14,10 @@ from opensvc_hb.core.model.status import ResourceStatus, ServiceStatus
 from opensvc_hb.daemon.alarms.alarm_input import DaemonProblems
 from opensvc_hb.daemon.alarms.services import resource_alarms
 from tests.core_builders import NOW
-from tests.unit.agent_site import BASE, Site
+from tests.unit.agent_site import BASE, FS, Site, write_script
 from tests.unit.alarm_builders import alarm_lines, pair
 
 UNIT = Path(__file__).parents[3] / "conf.d/systemd/opensvc-hb-boot.service"
-FS = "[fs#1]\ntype = fake\nfile = FILE:up\n"
 
 
 def boot(site):
@@ -37,8 +36,7 @@ def test_boot_time_systemd_unit_delays_neither_daemon_nor_system_boot():
     ("line", "done"),
     [("svc /bin/true n1 n2 /bin/true", []), ("svc n1", []), ("db /bin/true n1 n2 /bin/true", ["start fs#1"])],
 )
-def test_boot_action_does_not_start_cluster_managed_service(tmp_path, line, done):
-    site = Site(tmp_path)
+def test_boot_action_does_not_start_cluster_managed_service(site, line, done):
     site.service("svc", f"{BASE}autostart_node = n1\n{FS}")
     site.root.hb.mkdir()
     (site.root.hb / "services").write_text(f"{line}\n")
@@ -47,8 +45,7 @@ def test_boot_action_does_not_start_cluster_managed_service(tmp_path, line, done
 
 def test_always_on_app_script_that_is_down_raises_alarm_until_boot_action_starts_it(tmp_path):
     site, script = Site(tmp_path), tmp_path / "proxy"
-    script.write_text("#!/bin/sh\ncase $1 in start) touch $0.up ;; status) test -e $0.up ;; esac\n")
-    script.chmod(0o755)
+    write_script(script, "#!/bin/sh\ncase $1 in start) touch $0.up ;; status) test -e $0.up ;; esac\n")
     app = f"[app#2]\nscript = {script}\nstart = 1\ncheck = 1\nalways_on = nodes\n"
     site.service("svc", f"{BASE}{FS}{app}[hb#0]\ntype = OpenHA\n")
     (alarm,) = resource_alarms("svc1", "svc", background_status(site.loader, "svc"))
@@ -78,9 +75,8 @@ def test_dead_optional_program_is_a_warning_where_its_service_runs(is_restarted,
     assert any("app#1 is down, and nothing restarts" in line for line in lines) is is_reported
 
 
-def test_system_halt_stops_services_that_are_not_cluster_managed(tmp_path, monkeypatch):
+def test_system_halt_stops_services_that_are_not_cluster_managed(site, tmp_path, monkeypatch):
     """The daemon has stopped its own services by then, so no refusal is logged for them."""
-    site = Site(tmp_path)
     monkeypatch.setenv("OSVC_ROOT", str(tmp_path))
     monkeypatch.setenv("OSVC_NODENAME", site.node)
     monkeypatch.setattr(mass_command, "Loader", lambda *_: site.loader)

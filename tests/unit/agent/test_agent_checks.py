@@ -17,9 +17,8 @@ from opensvc_hb.errors import ActionError, TimedOutError
 from opensvc_hb.linux.process.table import read_pid
 from opensvc_hb.linux.tracking.started_flag import set_started
 from tests.documented import excerpt
-from tests.unit.agent_site import BASE, Site
+from tests.unit.agent_site import BASE, HEARTBEAT, Site
 
-HEARTBEAT = "[hb#0]\ntype = OpenHA\n"
 PAGE = excerpt("3-run/placement.md#come-from-keepalived-or-pacemaker")
 EXAMPLES = dict(re.findall(r"^    # /etc/opensvc/(\w+)\.env\n((?:    .*\n|\n)+)", PAGE, re.M))
 

@@ -8,7 +8,6 @@ import subprocess
 import sys
 import threading
 import time
-from pathlib import Path
 
 import pytest
 
@@ -16,28 +15,13 @@ from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
 from opensvc_hb.agent.support.lock import service_lock
 from opensvc_hb.core.reporting.agent_json import monitored_document
 from opensvc_hb.daemon.configuration.settings import read_settings
-from tests.unit.agent_site import BASE, Site
+from tests.unit.agent_site import BASE, FS, HEARTBEAT, write_script
 
 pytestmark = pytest.mark.slow
 
-REPOSITORY = Path(__file__).resolve().parents[3]
-FS = "[fs#1]\ntype = fake\nfile = FILE:up\n"
-HEARTBEAT = "[hb#0]\ntype = OpenHA\n"
-
-
-@pytest.fixture
-def site(tmp_path):
-    return Site(tmp_path)
-
 
 def call(site, argv, **variables):
-    environment = {
-        **os.environ,
-        "OSVC_ROOT": str(site.top),
-        "OSVC_NODENAME": site.node,
-        "PYTHONPATH": str(REPOSITORY),
-        **variables,
-    }
+    environment = {**os.environ, **site.variables, **variables}
     return subprocess.run(argv, env=environment, capture_output=True, text=True, timeout=60, check=False)
 
 
@@ -50,9 +34,7 @@ def svcmon(site, *arguments):
 
 
 def test_copied_service_file_does_not_block_start_of_original_at_boot(site):
-    launcher = site.top / "launcher"
-    launcher.write_text("#!/bin/sh\nexit 0\n")
-    launcher.chmod(0o755)
+    launcher = write_script(site.top / "launcher", "#!/bin/sh\nexit 0\n")
     text = f"{BASE}autostart_node = n1\n[app#1]\nscript = {launcher}\nstart = 1\n"
     site.root.var.mkdir(parents=True, exist_ok=True)
     site.service("web", text)
@@ -74,9 +56,7 @@ def test_copied_service_file_does_not_block_start_of_original_at_boot(site):
     ],
 )
 def test_manual_service_action_kills_processes_that_exceed_its_time_limit(site, action, message):
-    launcher = site.top / "launcher"
-    launcher.write_text("#!/bin/sh\nexec sleep 300\n")
-    launcher.chmod(0o755)
+    launcher = write_script(site.top / "launcher", "#!/bin/sh\nexec sleep 300\n")
     keywords = f"script = {launcher}\nstart = 1\nstop = 1\n"
     site.service("web", f"{BASE}start_timeout = 1\nstop_timeout = 1\n[app#1]\n{keywords}")
     done = svcmgr(site, "-s", "web", action)
@@ -84,15 +64,11 @@ def test_manual_service_action_kills_processes_that_exceed_its_time_limit(site, 
     assert message in done.stderr
 
 
-def test_status_exit_code_is_sum_of_codes_of_selected_services(site):
+def test_status_exit_code_is_sum_of_codes_of_selected_services(site, call_svcmgr):
     site.service("down", BASE.replace("n1 n2", "n1") + FS)
     site.service("warn", BASE + FS)
-    assert [svcmgr(site, "-s", name, "status").returncode for name in ("down", "warn", "down,warn")] == [
-        1,
-        2,
-        3,
-    ]
-    assert svcmgr(site, "-s", "down", "status").stdout == ""
+    results = [call_svcmgr("-s", name, "status") for name in ("down", "warn", "down,warn")]
+    assert [(done.returncode, done.stdout) for done in results] == [(1, ""), (2, ""), (3, "")]
 
 
 @pytest.mark.parametrize(
@@ -105,9 +81,9 @@ def test_status_exit_code_is_sum_of_codes_of_selected_services(site):
         ["print", "status"],
     ],
 )
-def test_option_order_and_action_spelling_do_not_change_output(site, arguments):
+def test_option_order_and_action_spelling_do_not_change_output(site, call_svcmgr, arguments):
     site.service("svc", BASE.replace("n1 n2", "n1") + FS)
-    done = svcmgr(site, *arguments)
+    done = call_svcmgr(*arguments)
     assert done.returncode == 0
     assert done.stdout.splitlines()[0] == "svc"
     assert done.stdout.splitlines()[3] == "|  '- fs#1           .... down     fake up"
@@ -126,9 +102,9 @@ def test_option_order_and_action_spelling_do_not_change_output(site, arguments):
         (["-s"], "-s option requires an argument"),
     ],
 )
-def test_usage_error_exits_with_code_2(site, arguments, error):
+def test_usage_error_exits_with_code_2(site, call_svcmgr, arguments, error):
     site.service("svc", BASE + FS)
-    done = svcmgr(site, *arguments)
+    done = call_svcmgr(*arguments)
     assert (done.returncode, done.stdout) == (2, "")
     assert done.stderr == f"Usage: svcmgr [options] command\n\nsvcmgr: error: {error}\n"
 
@@ -160,11 +136,10 @@ def test_action_on_service_not_configured_for_this_node_prints_error_and_exits_1
 
 def test_command_run_through_service_symlink_acts_on_that_service(site, tmp_path):
     site.service("web.example.com", BASE + HEARTBEAT + FS)
-    program = tmp_path / "svcmgr"
-    program.write_text(
-        f"#!{sys.executable}\nimport sys\nfrom opensvc_hb.cli.svcmgr import main\nsys.exit(main())\n"
+    program = write_script(
+        tmp_path / "svcmgr",
+        f"#!{sys.executable}\nimport sys\nfrom opensvc_hb.cli.svcmgr import main\nsys.exit(main())\n",
     )
-    program.chmod(0o755)
     for name in ("web.example.com", "web.example.com.cluster"):
         (site.root.etc / name).symlink_to(program)
     refused = call(site, [str(site.root.etc / "web.example.com"), "start"])
@@ -175,13 +150,10 @@ def test_command_run_through_service_symlink_acts_on_that_service(site, tmp_path
     assert usage.stderr.endswith("web.example.com: error: unsupported action\n")
 
 
-def test_freeze_thaw_and_frozen_commands_report_through_exit_code(site):
+def test_freeze_thaw_and_frozen_commands_report_through_exit_code(site, call_svcmgr):
     site.service("svc", BASE + FS)
-    codes = [
-        svcmgr(site, "-s", "svc", action).returncode
-        for action in ("freeze", "frozen", "start", "thaw", "frozen")
-    ]
-    assert codes == [0, 1, 1, 0, 0]
+    actions = ("freeze", "frozen", "start", "thaw", "frozen")
+    assert [call_svcmgr("-s", "svc", action).returncode for action in actions] == [0, 1, 1, 0, 0]
 
 
 def test_unwritable_directory_gives_one_line_error_and_exit_code_1(site):
@@ -221,12 +193,12 @@ def test_command_with_closed_stdout_still_performs_its_action(site):
     assert done.stderr == ""
 
 
-def test_print_config_shows_file_and_get_shows_one_keyword(site):
+def test_print_config_shows_file_and_get_shows_one_keyword(site, call_svcmgr):
     site.service("svc", BASE + FS)
-    assert svcmgr(site, "-s", "svc", "print", "config").stdout == (site.root.etc / "svc.env").read_text()
-    assert svcmgr(site, "-s", "svc", "get", "--param", "DEFAULT.nodes").stdout == "n1 n2\n"
-    assert svcmgr(site, "-s", "svc", "get").stderr == "no parameter. set --param\n"
-    done = svcmgr(site, "-s", "svc", "get", "--param", "fs#1.nosuch")
+    assert call_svcmgr("-s", "svc", "print", "config").stdout == (site.root.etc / "svc.env").read_text()
+    assert call_svcmgr("-s", "svc", "get", "--param", "DEFAULT.nodes").stdout == "n1 n2\n"
+    assert call_svcmgr("-s", "svc", "get").stderr == "no parameter. set --param\n"
+    done = call_svcmgr("-s", "svc", "get", "--param", "fs#1.nosuch")
     assert (done.returncode, done.stderr) == (1, "option 'nosuch' not found in section 'fs#1'\n")
 
 
@@ -412,11 +384,11 @@ def test_svcmon_imports_no_heavy_module_for_cached_status(site, daemon):
 @pytest.mark.parametrize(
     "words", [["--rid", ""], ["--rid", "fs#1,"], ["--tags", " "], ["-s", ""], ["-s", "svc,,svc"]]
 )
-def test_empty_service_name_is_refused_instead_of_selecting_all_services(site, words):
+def test_empty_service_name_is_refused_instead_of_selecting_all_services(site, call_svcmgr, words):
     """It is a variable of a shell that is not set, most often."""
     site.service("svc", BASE + FS)
     selection = [] if "-s" in words else ["-s", "svc"]
-    done = svcmgr(site, *selection, *words, "stop")
+    done = call_svcmgr(*selection, *words, "stop")
     assert (done.returncode, site.journal) == (2, [])
     assert "empty" in done.stderr
 

@@ -1,9 +1,7 @@
 """Docker services as a user sees them: the tree, `SVC docker`, refusals of a service's file."""
 
 import contextlib
-import os
 import subprocess
-import sys
 from pathlib import Path
 
 import pytest
@@ -11,10 +9,9 @@ import pytest
 from opensvc_hb.agent.support import frozen
 from opensvc_hb.cli.docker_passthrough import handlers
 from opensvc_hb.cli.svcmgr_options import read_command_line
-from tests.unit.agent_site import Site
+from tests.unit.agent_site import Site, write_script
 from tests.unit.fake_engine import FakeContainer, FakeEngine, SilentEngine, short_directory
 
-REPOSITORY = Path(__file__).resolve().parents[3]
 SVC = "busybox.opensvc.com"
 IMAGE = "c03c8902fb7a"
 
@@ -85,28 +82,12 @@ class DockerSite(Site):
 
     def __init__(self, top: Path) -> None:
         super().__init__(top)
-        self.client = top / "client"
-        self.client.write_text(CLIENT)
-        self.client.chmod(0o755)
+        self.client = write_script(top / "client", CLIENT)
         self.socket = self.root.var / SVC / "docker.sock"
         self.service(SVC, CONFIGURATION.replace("CLIENT", str(self.client)))
 
     def svcmgr(self, *arguments: str, text: str = "") -> subprocess.CompletedProcess:
-        environment = {
-            **os.environ,
-            "OSVC_ROOT": str(self.top),
-            "OSVC_NODENAME": self.node,
-            "PYTHONPATH": str(REPOSITORY),
-        }
-        return subprocess.run(
-            [sys.executable, "-m", "opensvc_hb.cli.svcmgr", *arguments],
-            env=environment,
-            input=text,
-            capture_output=True,
-            text=True,
-            timeout=120,
-            check=False,
-        )
+        return self.python("-m", "opensvc_hb.cli.svcmgr", *arguments, text=text)
 
     def listening(self, svcname: str = SVC):
         """A daemon with its containerd; `close` ends both."""
@@ -158,21 +139,15 @@ def test_status_tree_shows_container_ids_when_docker_daemon_runs(site):
     )
     engine.image_ids = [IMAGE.ljust(64, "0")]
     containerd = SilentEngine(site.root.run / f"{SVC}.docker/containerd/containerd.sock")
-    try:
+    with contextlib.closing(engine), contextlib.closing(containerd):
         done = site.svcmgr("-s", SVC, "print", "status")
-    finally:
-        engine.close()
-        containerd.close()
     assert (done.stdout, done.stderr) == (UP, "")
 
 
 @pytest.mark.slow
 def test_status_tree_warns_when_docker_daemon_hangs(site):
-    silent = SilentEngine(site.socket)
-    try:
+    with contextlib.closing(SilentEngine(site.socket)):
         done = site.svcmgr("-s", SVC, "print", "status")
-    finally:
-        silent.close()
     assert SILENT in done.stdout
     assert done.stdout.count("docker daemon does not answer") == 3
 
@@ -184,23 +159,13 @@ def test_docker_library_is_not_imported_without_running_daemon(site):
         f"main(['-s', '{SVC}', 'print', 'status']); main(['-s', '{SVC}', 'validate', 'config']); "
         "assert 'docker' not in sys.modules and 'requests' not in sys.modules"
     )
-    environment = {**os.environ, "OSVC_ROOT": str(site.top), "OSVC_NODENAME": "n1"}
-    done = subprocess.run(
-        [sys.executable, "-c", code],
-        env=environment,
-        cwd=REPOSITORY,
-        capture_output=True,
-        text=True,
-        timeout=60,
-        check=False,
-    )
+    done = site.python("-c", code)
     assert done.returncode == 0, done.stderr
 
 
 # -- the file ----------------------------------------------------------------------------
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("old", "new", "expected"),
     [
@@ -223,10 +188,10 @@ def test_docker_library_is_not_imported_without_running_daemon(site):
         ("--ip 37.59.71.24", "--label 'x", "cannot be split into words: no closing quotation"),
     ],
 )
-def test_invalid_docker_config_gives_one_line_error_with_location(site, old, new, expected):
+def test_invalid_docker_config_gives_one_line_error_with_location(site, call_svcmgr, old, new, expected):
     path = site.root.etc / f"{SVC}.env"
     path.write_text(path.read_text().replace(old, new, 1))
-    done = site.svcmgr("-s", SVC, "validate", "config")
+    done = call_svcmgr("-s", SVC, "validate", "config")
     assert done.returncode == 1
     (line,) = done.stderr.splitlines()
     assert line.startswith(f"{path}:")
@@ -238,11 +203,8 @@ def test_invalid_docker_config_gives_one_line_error_with_location(site, old, new
 
 @pytest.mark.slow
 def test_docker_action_passes_arguments_and_exit_code_through_to_docker_client(site):
-    engine = site.listening()
-    try:
+    with site.listening():
         done = site.svcmgr("-s", SVC, "docker", "exec", "-i", "--", "x", "--help", "-s", text="typed\n")
-    finally:
-        engine.close()
     assert done.stdout == f"client of : -H unix://{site.socket} exec -i -- x --help -s\ntyped\n"
     assert (done.stderr, done.returncode) == ("", 7)
 
@@ -250,12 +212,8 @@ def test_docker_action_passes_arguments_and_exit_code_through_to_docker_client(s
 @pytest.mark.slow
 def test_docker_action_on_several_services_runs_docker_client_for_each(site):
     site.service("other", CONFIGURATION.replace("CLIENT", str(site.client)))
-    engines = [site.listening(), site.listening("other")]
-    try:
+    with site.listening(), site.listening("other"):
         done = site.svcmgr("-s", f"{SVC},other", "docker", "ps")
-    finally:
-        for engine in engines:
-            engine.close()
     assert done.stdout.splitlines() == [
         f"client of : -H unix://{site.socket} ps",
         f"client of : -H unix://{site.root.var}/other/docker.sock ps",
@@ -280,11 +238,8 @@ def test_docker_action_is_refused_on_service_without_docker_resource(site):
 def test_docker_action_is_allowed_on_cluster_managed_service_without_cluster_option(site):
     path = site.root.etc / f"{SVC}.env"
     path.write_text(path.read_text() + "\n[hb#0]\ntype = OpenHA\n")
-    engine = site.listening()
-    try:
+    with site.listening():
         assert site.passed_on("-s", SVC, "docker", "ps") == 0
-    finally:
-        engine.close()
     argv = [str(site.client), "-H", f"unix://{site.socket}", "ps"]
     assert site.became == [(argv[0], argv)]
 
@@ -294,9 +249,7 @@ def test_docker_action_reports_why_docker_daemon_cannot_start(site):
     path = site.root.etc / f"{SVC}.env"
     section = "\n[fs#2]\ntype = fake\nfile = /nowhere/up\n"
     path.write_text(path.read_text() + section)
-    fake = site.root.etc / "drivers/resource/fs/fake.py"
-    keyword = '        Keyword("mnt", "Where.", default="/nowhere/appdata"),\n    )'
-    fake.write_text(fake.read_text().replace("    )\n\n    @property", f"{keyword}\n\n    @property", 1))
+    site.extend_driver("fs", 'keywords += (Keyword("mnt", "Where.", default="/nowhere/appdata"),)')
     assert site.passed_on("-s", SVC, "docker", "ps") == 0
     assert site.log == [
         f"WARNING {SVC.upper()}.CONTAINER.DOCKER:00DATABASE#1 the docker daemon data dir is handled by "

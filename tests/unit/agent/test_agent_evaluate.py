@@ -12,25 +12,16 @@ from opensvc_hb.agent.status.render import render_tree
 from opensvc_hb.agent.support.probe_threads import run_in_threads
 from opensvc_hb.core.reporting.agent_json import status_document
 from opensvc_hb.linux.tracking.started_flag import set_started
-from tests.unit.agent_site import BASE, Site
+from tests.unit.agent_site import BASE, FS, HEARTBEAT, Site, write_script
 from tests.waiting import LIMIT_S, growing_limits
-
-FS = "[fs#1]\ntype = fake\nfile = FILE:up\n"
-HEARTBEAT = "[hb#0]\ntype = OpenHA\n"
-
-
-@pytest.fixture
-def site(tmp_path):
-    return Site(tmp_path)
 
 
 def launcher(site, name="app", check=True):
     """An app section whose script is up while FILE:NAME exists, and notes being asked."""
-    script = site.top / f"{name}.sh"
-    script.write_text(
-        f'#!/bin/sh\n[ "$1" = status ] && echo asked >> {site.top}/asked\ntest -e {site.top}/{name}\n'
+    script = write_script(
+        site.top / f"{name}.sh",
+        f'#!/bin/sh\n[ "$1" = status ] && echo asked >> {site.top}/asked\ntest -e {site.top}/{name}\n',
     )
-    script.chmod(0o755)
     return f"[app#1]\nscript = {script}\nstart = 1\n" + ("check = 1\n" if check else "")
 
 
@@ -140,9 +131,7 @@ def sync(site):
 
 
 def test_resources_that_share_a_status_cache_are_probed_in_one_process(site):
-    driver = site.root.etc / "drivers/resource/container/fake.py"
-    together = '    type_name = "container.fake"\n    asked_together = True\n'
-    driver.write_text(driver.read_text().replace('    type_name = "container.fake"\n', together))
+    site.extend_driver("container", "asked_together = True")
     containers = "".join(f"[container#{n}]\ntype = fake\nfile = FILE:c{n}\n" for n in (1, 2, 3))
     site.service("svc", BASE + containers + FS)
     (site.top / "c2").touch()
@@ -176,9 +165,7 @@ def test_single_app_script_with_own_timeout_is_probed_without_fork(site, more, a
 
 
 def test_failed_probe_process_leaves_status_of_all_its_resources_unknown(site):
-    driver = site.root.etc / "drivers/resource/container/fake.py"
-    together = '    type_name = "container.fake"\n    asked_together = True\n'
-    driver.write_text(driver.read_text().replace('    type_name = "container.fake"\n', together))
+    site.extend_driver("container", "asked_together = True")
     broken = "[container#1]\ntype = fake\nfile = FILE:c\nfails = crash\n"
     site.service("svc", BASE + broken + "[container#2]\ntype = fake\nfile = FILE:c\n")
     first, second = look(site).resources[:2]

@@ -9,11 +9,9 @@ from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
 from opensvc_hb.core.model.states import Avail
 from opensvc_hb.linux.tracking.ended_programs import is_allocated_between
 from opensvc_hb.linux.tracking.started_flag import set_started
-from tests.unit.agent_site import BASE, Site
+from tests.unit.agent_site import BASE, FS, HEARTBEAT, Site, write_script
 from tests.waiting import wait_for
 
-FS = "[fs#1]\ntype = fake\nfile = FILE:up\n"
-HEARTBEAT = "[hb#0]\ntype = OpenHA\n"
 HELD = '''
     def held(self):
         """Each line of the file NAME.held is a thing; `?` alone means unknown."""
@@ -94,9 +92,7 @@ def test_restarted_daemon_detects_resources_still_in_use_although_none_is_up(sit
 
 
 def test_started_service_with_unknown_status_is_not_reported_stopped(site):
-    script = site.top / "app.sh"
-    script.write_text("#!/bin/sh\nexit 5\n")
-    script.chmod(0o755)
+    script = write_script(site.top / "app.sh", "#!/bin/sh\nexit 5\n")
     site.service("svc", BASE + HEARTBEAT + f"[app#1]\nscript = {script}\nstart = 1\nstop = 1\ncheck = 1\n")
     set_started(site.root, "svc")
     look = adapter(site).held("svc")
@@ -123,11 +119,10 @@ def test_start_result_lists_resources_that_are_not_ready_yet_with_their_timeouts
 )
 def test_start_script_is_awaited_only_while_its_program_may_run(site, program, keyword, limit_s):
     """Untracked work has no process that we could see."""
-    script = site.top / "app.sh"
-    script.write_text(
-        f"#!/bin/sh\ncase $1 in start) {program};; stop) kill $(cat $0.pid);; *) exit 1;; esac\n"
+    script = write_script(
+        site.top / "app.sh",
+        f"#!/bin/sh\ncase $1 in start) {program};; stop) kill $(cat $0.pid);; *) exit 1;; esac\n",
     )
-    script.chmod(0o755)
     site.service(
         "svc", f"{BASE}{HEARTBEAT}[app#1]\nscript = {script}\nstart = 1\nstop = 1\ncheck = 1\n{keyword}"
     )
@@ -152,8 +147,7 @@ def test_older_action_is_no_program_of_its_script_when_pids_wrap(script_pid, las
 
 def test_failed_optional_resource_does_not_fail_start(site):
     script = site.top / "app.sh"
-    script.write_text(f"#!/bin/sh\ncase $1 in start) touch {script}.up;; *) test -e {script}.up;; esac\n")
-    script.chmod(0o755)
+    write_script(script, f"#!/bin/sh\ncase $1 in start) touch {script}.up;; *) test -e {script}.up;; esac\n")
     app = f"[app#1]\nscript = {script}\nstart = 1\nstop = 1\ncheck = 1\n"
     site.service("svc", BASE + HEARTBEAT + app + FS + "optional = true\nfails = start\n")
     assert adapter(site).start("svc") == 0

@@ -4,7 +4,6 @@ import logging
 import queue
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 
@@ -12,39 +11,13 @@ from opensvc_hb.core.model.config import Monitored
 from opensvc_hb.core.model.effects import RunAction
 from opensvc_hb.core.model.events import ActionFinished, ActionResult
 from opensvc_hb.core.model.states import ActionVerb, Avail
-from opensvc_hb.runner.client.api import Runner
-from tests.unit.agent_site import BASE, Site
+from tests.unit.agent_site import BASE, write_script
 from tests.waiting import LIMIT_S
 
 pytestmark = pytest.mark.slow
 
 
-REPOSITORY = Path(__file__).resolve().parents[3]
 TEXT = BASE + "[hb#0]\ntype = OpenHA\nname = web\n[fs#1]\ntype = fake\nfile = FILE:up\n"
-
-
-@pytest.fixture
-def site(tmp_path):
-    return Site(tmp_path)
-
-
-@pytest.fixture
-def inbox():
-    return queue.Queue()
-
-
-@pytest.fixture
-def runner(site, inbox):
-    environment = {
-        "OSVC_ROOT": str(site.top),
-        "OSVC_NODENAME": site.node,
-        "PYTHONPATH": str(REPOSITORY),
-        "PATH": "/usr/sbin:/usr/bin:/sbin:/bin",
-    }
-    made = Runner(inbox, logging.getLogger("test.agent_runner"), environment)
-    made.start()
-    yield made
-    made.close()
 
 
 def finished(runner, inbox, verb, action_id):
@@ -56,9 +29,7 @@ def finished(runner, inbox, verb, action_id):
 
 
 def test_runner_restarts_resource_and_runs_pre_monitor_command(site, runner, inbox):
-    script = site.top / "before"
-    script.write_text(f"#!/bin/sh\ntouch {site.top}/prepared\n")
-    script.chmod(0o755)
+    script = write_script(site.top / "before", f"#!/bin/sh\ntouch {site.top}/prepared\n")
     site.service("svc", TEXT.replace("[hb#0]", f"pre_monitor_action = {script}\n[hb#0]") + "monitor = true\n")
     runner.run(RunAction("web", "svc", 1, ActionVerb.RESTART, LIMIT_S, rid="fs#1", attempt="1/2"))
     event = inbox.get(timeout=LIMIT_S)
@@ -114,7 +85,7 @@ def test_terminal_hangup_does_not_interrupt_svcmgr_action(site):
         "svc", BASE + "[fs#1]\ntype = fake\nfile = FILE:up\nblocking_pre_stop = sh -c 'kill -HUP 0'\n"
     )
     (site.top / "up").touch()
-    environment = {"OSVC_ROOT": str(site.top), "OSVC_NODENAME": site.node, "PYTHONPATH": str(REPOSITORY)}
+    environment = site.variables
     argv = [sys.executable, "-m", "opensvc_hb.cli.svcmgr", "-s", "svc", "stop"]
     with subprocess.Popen(argv, env=environment, stderr=subprocess.PIPE, start_new_session=True) as command:
         command.stderr.close()

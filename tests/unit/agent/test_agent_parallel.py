@@ -11,6 +11,7 @@ import pytest
 from opensvc_hb.agent.support import parallel
 from opensvc_hb.agent.support.parallel import run_forked
 from tests.left_open import nothing_left_open
+from tests.unit.guardian_site import lives
 from tests.waiting import LIMIT_S, growing_limits, wait_for
 
 
@@ -61,7 +62,7 @@ def test_timeout_kills_only_the_process_group_of_the_hung_task(tmp_path):
         assert answers[0].problem == f"no answer within {limit_s:g} s"
         if [answer.value for answer in answers[1:]] == [1] * 5 and pid_file.exists() and pid_file.read_text():
             break
-    wait_for(lambda: not _lives(int(pid_file.read_text())), "the end of what the task started")
+    wait_for(lambda: not lives(int(pid_file.read_text())), "the end of what the task started")
 
 
 @pytest.mark.slow
@@ -123,7 +124,7 @@ def test_interrupt_of_caller_terminates_all_children():
     finally:
         thread.join()
         signal.signal(signal.SIGUSR1, handler)
-    assert not _lives(pids[0])
+    assert not lives(pids[0])
 
 
 @pytest.mark.slow
@@ -160,11 +161,3 @@ def test_task_gets_the_signal_mask_of_its_caller():
     before = blocked_signals()
     assert run_forked([blocked_signals], LIMIT_S)[0].value == before
     assert blocked_signals() == before
-
-
-def _lives(pid):
-    try:
-        with open(f"/proc/{pid}/stat") as file:
-            return file.read().rpartition(")")[2].split()[0] != "Z"
-    except (FileNotFoundError, ProcessLookupError):
-        return False

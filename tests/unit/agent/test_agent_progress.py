@@ -7,7 +7,6 @@ import signal
 import subprocess
 import sys
 import time
-from pathlib import Path
 
 import pytest
 
@@ -19,10 +18,9 @@ from opensvc_hb.agent.support.progress import (
     raw_writer,
     width_getter,
 )
-from tests.unit.agent_site import BASE, Site
+from tests.unit.agent_site import BASE, write_script
 from tests.waiting import LIMIT_S
 
-TOP = Path(__file__).resolve().parents[3]
 ERASE = "\r\x1b[K"
 
 
@@ -118,23 +116,15 @@ def test_closed_terminal_does_not_interrupt_action():
 
 @pytest.mark.slow
 @pytest.mark.parametrize("term", ["xterm", "dumb"])
-def test_slow_start_shows_progress_on_terminal(tmp_path, term):
-    site = Site(tmp_path)
+def test_slow_start_shows_progress_on_terminal(site, tmp_path, term):
     script = tmp_path / "slow"
     go_on = tmp_path / "go-on"
-    script.write_text(f"#!/bin/sh\nwhile [ ! -e {go_on} ]; do sleep 0.1; done\n")
-    script.chmod(0o755)
+    write_script(script, f"#!/bin/sh\nwhile [ ! -e {go_on} ]; do sleep 0.1; done\n")
     site.service("svc", BASE + f"[app#1]\nscript = {script}\nstart = 1\n")
     ours, theirs = pty.openpty()
     process = subprocess.Popen(
         [sys.executable, "-m", "opensvc_hb.cli.svcmgr", "-s", "svc", "start"],
-        env={
-            **os.environ,
-            "OSVC_ROOT": str(site.top),
-            "OSVC_NODENAME": "n1",
-            "PYTHONPATH": str(TOP),
-            "TERM": term,
-        },
+        env={**os.environ, **site.variables, "TERM": term},
         stdin=subprocess.DEVNULL,
         stdout=theirs,
         stderr=theirs,

@@ -7,14 +7,9 @@ from opensvc_hb.agent.actions.sequences import Options
 from opensvc_hb.agent.adapters.preflight import node_findings
 from opensvc_hb.agent.resource import ActionError, CommandResult
 from opensvc_hb.errors import ConfigurationError
-from tests.unit.agent_site import BASE, Site
+from tests.unit.agent_site import BASE
 
 VG = "[vg#1]\nvgname = web\n"
-
-
-@pytest.fixture
-def site(tmp_path):
-    return Site(tmp_path)
 
 
 def rids(site, text):
@@ -24,8 +19,7 @@ def rids(site, text):
 
 
 def complaints(site, text):
-    site.service("svc", BASE + text)
-    return [str(error).rpartition("/")[2] for error in site.loader.validate("svc")[0]]
+    return site.complaints(BASE + text)[0]
 
 
 @pytest.mark.parametrize(
@@ -100,8 +94,7 @@ def test_disks_are_reserved_before_activation_and_released_after_deactivation(
     site, action, options, expected
 ):
     site.service("svc", BASE + VG + "scsireserv = true\n")
-    chosen = Options(dry_run=True, rids=options.rids)
-    assert run_action(site.loader, site.loader.service("svc"), action, chosen) == 0
+    assert site.act(action, dry_run=True, rids=options.rids) == 0
     messages = [line for line in site.log if "VG#1" in line]
     assert [
         line.partition("VG#1")[2].partition(" ")[2].replace("disks of vg#1", "preserv") for line in messages
@@ -130,7 +123,7 @@ file = FILE:container
 def test_every_disk_is_reserved_before_anything_is_activated(site):
     site.service("svc", BASE + TWO_GROUPS)
     for action, first in (("start", True), ("stop", False)):
-        assert run_action(site.loader, site.loader.service("svc"), action, Options(dry_run=True)) == 0
+        assert site.act(action, dry_run=True) == 0
         messages = [line for line in site.log if f" {action} " in line]
         reserved = [place for place, line in enumerate(messages) if "disks of vg" in line]
         assert reserved == ([0, 1] if first else [len(messages) - 2, len(messages) - 1]), messages

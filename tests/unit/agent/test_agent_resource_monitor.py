@@ -19,9 +19,8 @@ from opensvc_hb.cli.svcmgr import _SvcmgrCommand
 from opensvc_hb.core.model.config import MonitorAction, Monitored, Monitoring
 from opensvc_hb.errors import ConfigurationErrors
 from opensvc_hb.linux.tracking.process_tags import started_by
-from tests.unit.agent_site import BASE, Site
+from tests.unit.agent_site import BASE, HEARTBEAT, Site, write_script
 
-HEARTBEAT = "[hb#0]\ntype = OpenHA\n"
 RESOURCE = "[fs#1]\ntype = fake\nfile = FILE:up\nmonitor = true\n"
 STARTED = {"ok": True, "service": "svc", "state": "STARTED", "notes": []}
 
@@ -102,10 +101,7 @@ def test_monitored_resources_are_passed_to_daemon_in_start_order(site):
         is_moves_max_stated=True,
     )
     [declared] = EmbeddedAgent(site.root, "n1", site.loader).declare().services
-    assert declared.monitoring.resources == (
-        Monitored("fs#2", 2, must_be_seen_up=True, is_retried=True),
-        Monitored("container#1", 2, must_be_seen_up=True, is_retried=True),
-    )
+    assert declared.monitoring.resources == monitoring_of(site.loader.service("svc")).resources
 
 
 def test_monitor_keyword_in_default_section_applies_to_every_resource(site):
@@ -185,9 +181,7 @@ def test_status_taken_during_running_action_is_marked_busy(site):
 
 @pytest.mark.parametrize(("ready_after", "status"), [(0.01, 0), (1, 0), (9, 1)])
 def test_restart_waits_up_to_ready_timeout_for_resource(site, ready_after, status):
-    script = site.top / "app.sh"
-    script.write_text(f'#!/bin/sh\n[ "$1" = start ] || test -e {site.top}/up\n')
-    script.chmod(0o755)
+    script = write_script(site.top / "app.sh", f'#!/bin/sh\n[ "$1" = start ] || test -e {site.top}/up\n')
     text = f"[app#1]\nscript = {script}\nstart = 1\nstop = 1\ncheck = 1\nready_timeout = 5\n"
     site.service("svc", BASE + HEARTBEAT + text + "untracked = at\n")
     slept = []
@@ -218,12 +212,12 @@ def test_restart_probes_quickly_at_first_and_gives_up_when_the_program_has_ended
 def test_restart_kills_program_whose_pid_file_is_lost(site):
     """The pid file is gone and the program runs: a start alone would give two copies of it."""
     script, pids = site.top / "app.sh", site.top / "pids"
-    script.write_text(
+    write_script(
+        script,
         f"#!/bin/sh\ncd {site.top}\ncase $1 in\n"
         "start) setsid sleep 600 >/dev/null 2>&1 & echo $! | tee -a pids >pid ;;\n"
-        "stop) kill $(cat pid) && rm pid ;;\nstatus) test -e pid ;;\nesac\n"
+        "stop) kill $(cat pid) && rm pid ;;\nstatus) test -e pid ;;\nesac\n",
     )
-    script.chmod(0o755)
     site.service("svc", f"{BASE}{HEARTBEAT}[app#1]\nscript = {script}\nstart = 1\nstop = 1\ncheck = 1\n")
     adapter = EmbeddedAgent(site.root, "n1", site.loader)
     try:

@@ -2,10 +2,8 @@
 
 import pytest
 
-from opensvc_hb.agent.actions.run import run_action
-from opensvc_hb.agent.actions.sequences import Options
 from opensvc_hb.agent.monitoring.resource_monitor import monitoring_of
-from tests.unit.agent_site import BASE, Site
+from tests.unit.agent_site import BASE
 
 pytestmark = pytest.mark.slow
 
@@ -18,34 +16,24 @@ STARTS = [f"start {rid}" for rid in ORDER]
 STOPS = [f"stop {rid}" for rid in reversed(ORDER)]
 
 
-@pytest.fixture
-def site(tmp_path):
-    return Site(tmp_path)
-
-
-def do(site, action, **options):
-    loader = site.loader
-    return run_action(loader, loader.service("svc"), action, Options(**options))
-
-
 @pytest.mark.parametrize(
     ("action", "expected"),
     [("start", STARTS), ("stop", STOPS), ("shutdown", STOPS), ("restart", STOPS + STARTS)],
 )
 def test_ip_address_starts_after_nfs_shares_and_stops_before_them(site, action, expected):
     site.service("svc", SHARING)
-    assert do(site, action) == 0
+    assert site.act(action) == 0
     assert site.journal == expected
 
 
 def test_boot_action_starts_ip_address_after_nfs_shares(site):
     site.service("svc", SHARING.replace("nodes", "autostart_node = n1\nnodes", 1))
-    assert do(site, "boot") == 0
+    assert site.act("boot") == 0
     assert site.journal == STARTS
     site.service("svc", SHARING.replace("type = fake", "type = fake\nalways_on = nodes"))
-    assert do(site, "shutdown") == 0
+    assert site.act("shutdown") == 0
     assert site.journal == STOPS
-    assert do(site, "boot") == 0
+    assert site.act("boot") == 0
     assert site.journal == STARTS
 
 
@@ -59,13 +47,13 @@ def test_boot_action_starts_ip_address_after_nfs_shares(site):
 )
 def test_rollback_removes_ip_address_before_nfs_shares(site, fails, expected):
     site.service("svc", SHARING.replace(f"FILE:{fails}\n", f"FILE:{fails}\nfails = start\n"))
-    assert do(site, "start") == 1
+    assert site.act("start") == 1
     assert site.journal == expected
 
 
 def test_ip_address_already_in_use_prevents_start_before_any_change(site):
     site.service("svc", SHARING.replace("FILE:ip1\n", "FILE:ip1\nfails = veto\n"))
-    assert do(site, "start") == 1
+    assert site.act("start") == 1
     assert site.journal == []
     assert site.log[-1] == "ERROR SVC start aborted due to resource ip#1 conflict"
 
@@ -73,8 +61,8 @@ def test_ip_address_already_in_use_prevents_start_before_any_change(site):
 def test_selecting_resources_by_id_keeps_order_of_nfs_shares_and_ip_addresses(site):
     site.service("svc", SHARING)
     chosen = ("ip#1", "share#1", "container")
-    assert do(site, "start", rids=chosen) == 0
-    assert do(site, "stop", rids=chosen) == 0
+    assert site.act("start", rids=chosen) == 0
+    assert site.act("stop", rids=chosen) == 0
     journal = site.journal
     assert journal[:3] == ["start share#1", "start ip#1", "start container#1"]
     assert journal[3:] == ["stop container#1", "stop ip#1", "stop share#1"]
@@ -83,18 +71,10 @@ def test_selecting_resources_by_id_keeps_order_of_nfs_shares_and_ip_addresses(si
 @pytest.mark.parametrize("family", ["ip", "share"])
 def test_actions_like_startip_touch_only_their_resource_group(site, family):
     site.service("svc", SHARING)
-    assert do(site, f"start{family}") == 0
-    assert do(site, f"stop{family}") == 0
+    assert site.act(f"start{family}") == 0
+    assert site.act(f"stop{family}") == 0
     verbs = ("start {}#1", "start {}#2", "stop {}#2", "stop {}#1")
     assert site.journal == [verb.format(family) for verb in verbs]
-
-
-def test_without_nfs_share_address_starts_first_and_stops_last(site):
-    sections = SHARING.split("[")
-    site.service("svc", "[".join(section for section in sections if not section.startswith("share")))
-    assert do(site, "restart") == 0
-    order = ("ip#1", "ip#2", "disk#1", "fs#1", "container#1")
-    assert site.journal == [*(f"stop {rid}" for rid in reversed(order)), *(f"start {rid}" for rid in order)]
 
 
 def test_monitored_resources_are_restarted_in_the_order_of_the_start(site):

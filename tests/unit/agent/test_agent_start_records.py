@@ -4,7 +4,6 @@ import os
 
 import pytest
 
-from opensvc_hb.agent.adapters.node import NodeAdapter
 from opensvc_hb.agent.support import saved_config
 from opensvc_hb.linux.tracking import started_flag
 from tests.unit.agent_site import Site
@@ -23,11 +22,6 @@ def site(tmp_path):
     site = Site(tmp_path)
     site.launch(LAUNCHER.format(top=tmp_path, run=site.root.run))
     return site
-
-
-@pytest.fixture
-def adapter(site):
-    return NodeAdapter(site.root, "n1", site.loader)
 
 
 def records(site):

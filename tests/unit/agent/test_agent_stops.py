@@ -10,10 +10,9 @@ from opensvc_hb.agent.support import frozen
 from opensvc_hb.core.model.states import Avail
 from opensvc_hb.linux.tracking import started_flag
 from opensvc_hb.linux.tracking.process_tags import started_by
-from tests.unit.agent_site import APP, BASE, Site
+from tests.unit.agent_site import APP, BASE, HEARTBEAT, Site
 from tests.unit.driver_loader import driver
 
-HEARTBEAT = "[hb#0]\ntype = OpenHA\n"
 FS = "[fs#1]\ntype = fake\nfile = FILE:mounted\n"
 IP = "[ip#1]\ntype = fake\nfile = FILE:address\n"
 MANAGER = """#!/bin/sh

@@ -3,11 +3,10 @@
 import pytest
 
 from opensvc_hb.agent.adapters.check_script import FENCE_S, find_check_script
-from opensvc_hb.agent.adapters.node import NodeAdapter
 from opensvc_hb.agent.adapters.preflight import node_findings
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.node.services_table import find_agent_service, services_path
-from tests.unit.agent_site import BASE, Site
+from tests.unit.agent_site import BASE, Site, write_script
 
 HEARTBEAT = "[hb#0]\ntype = OpenHA\nname = web\n"
 RESOURCE = "[fs#1]\ntype = fake\nfile = FILE:up\n"
@@ -22,16 +21,11 @@ def site(tmp_path):
     return made
 
 
-@pytest.fixture
-def adapter(site):
-    return NodeAdapter(site.root, site.node, site.loader)
-
-
 def check(site, exit_status):
     """Write a check script that notes its call beside what the drivers do; return its path."""
-    path = site.top / "check.sh"
-    path.write_text(f'#!/bin/sh\necho "check $*" >>{site.root.etc}/journal\nexit {exit_status}\n')
-    path.chmod(0o755)
+    path = write_script(
+        site.top / "check.sh", f'#!/bin/sh\necho "check $*" >>{site.root.etc}/journal\nexit {exit_status}\n'
+    )
     return str(path)
 
 
@@ -97,21 +91,6 @@ def test_start_time_limit_includes_check_script(site, adapter):
     assert checked.start_limit_s == plain.start_limit_s + FENCE_S
 
 
-@pytest.mark.parametrize(("check_script", "reads"), [("/bin/true", 0), ("/opt/check", 1)])
-def test_start_reads_only_its_own_line_of_services_file(site, check_script, reads):
-    site.root.hb.mkdir(parents=True, exist_ok=True)
-    others = "".join(f"old{number} /opt/old n1 n2 {check_script}\n" for number in range(100))
-    services_path(site.root).write_text(f"{others}web /opt/web n1 n2 {check_script}\n")
-    read = []
-
-    def in_heartbeat():
-        read.append("web.example.com.env")
-        return "web"
-
-    line = find_agent_service(services_path(site.root), "web.example.com", in_heartbeat)
-    assert (line and line.name, len(read)) == ("web" if reads else None, reads)
-
-
 def script_findings(site):
     findings = node_findings(Loader(site.root, "n1"))
     return [finding.line for finding in findings if finding.subject in ("script", "check_script")]
@@ -132,3 +111,18 @@ def test_missing_cluster_symlink_of_agent_service_is_not_an_error(site):
     """The upgrade to agent 2.1 removes SVC.cluster; the service is still known by its hb name."""
     services(site, "/bin/true", "gone.cluster")
     assert script_findings(site) == []
+
+
+@pytest.mark.parametrize(("check_script", "reads"), [("/bin/true", 0), ("/opt/check", 1)])
+def test_start_reads_only_its_own_line_of_services_file(site, check_script, reads):
+    site.root.hb.mkdir(parents=True, exist_ok=True)
+    others = "".join(f"old{number} /opt/old n1 n2 {check_script}\n" for number in range(100))
+    services_path(site.root).write_text(f"{others}web /opt/web n1 n2 {check_script}\n")
+    read = []
+
+    def in_heartbeat():
+        read.append("web.example.com.env")
+        return "web"
+
+    line = find_agent_service(services_path(site.root), "web.example.com", in_heartbeat)
+    assert (line and line.name, len(read)) == ("web" if reads else None, reads)

@@ -33,7 +33,7 @@ from opensvc_hb.errors import ExitCode
 from opensvc_hb.linux.storage import databases
 from tests.copied_pair import MERGE, POLICY, CopiedPair, findings, other
 from tests.core_builders import NOW, make_config, make_instance, make_node, only
-from tests.unit.agent_site import BASE, Site
+from tests.unit.agent_site import BASE, write_script
 
 pytestmark = pytest.mark.slow
 
@@ -162,9 +162,10 @@ def test_copy_has_acls_unless_its_options_say_no(tmp_path, monkeypatch, policy):
 
 
 def let_rsync_fail(pair, error, period):
-    program = pair.top / "bin/rsync"
-    program.write_text(RSYNC_WITH_ERROR.format(rsync=shutil.which("rsync"), error=error, period=period))
-    program.chmod(0o755)
+    write_script(
+        pair.top / "bin/rsync",
+        RSYNC_WITH_ERROR.format(rsync=shutil.which("rsync"), error=error, period=period),
+    )
 
 
 def test_file_that_vanishes_before_its_acl_is_read_stops_no_copy_and_no_deletion(pair):
@@ -301,8 +302,7 @@ def test_other_node_keeps_one_old_version_of_a_database(pair):
 
 
 def test_old_versions_leave_half_of_the_free_room_and_stop_no_copy(pair):
-    (pair.top / "bin/df").write_text("#!/bin/sh\necho Avail; echo 100\n")
-    (pair.top / "bin/df").chmod(0o755)
+    write_script(pair.top / "bin/df", "#!/bin/sh\necho Avail; echo 100\n")
     old = pair.sites["deb2"].root.var / "replaced/svc.sync.1/1Z"
     old.mkdir(parents=True)
     (old / "file").write_bytes(bytes(300_000))
@@ -366,8 +366,7 @@ def test_pass_is_repeated_once_and_while_it_tears_a_store_and_then_warns(
 @pytest.mark.parametrize(("section", "is_numeric"), [("", False), (CONTAINER, True)])
 def test_owners_of_a_container_keep_their_numbers(tmp_path, monkeypatch, section, is_numeric):
     pair = CopiedPair(tmp_path, monkeypatch, MERGE + section)
-    (tmp_path / "bin/rsync").write_text(f'#!/bin/sh\necho "$*" >>{tmp_path}/rsync.log; exit 1\n')
-    (tmp_path / "bin/rsync").chmod(0o755)
+    write_script(tmp_path / "bin/rsync", f'#!/bin/sh\necho "$*" >>{tmp_path}/rsync.log; exit 1\n')
     assert not pair.copy_from("deb1").send_first()
     assert ("--numeric-ids" in (tmp_path / "rsync.log").read_text()) is is_numeric
     assert ("--numeric-ids" in copy_sections(["/srv"], has_containers=is_numeric)[0]) is is_numeric
@@ -430,8 +429,7 @@ def test_database_in_a_backup_is_not_blamed_on_a_takeover(tmp_path, monkeypatch)
         ("src = /srv/a/\ndst = /srv/a\ntarget = drpnodes", False, False),
     ],
 )
-def test_copy_that_a_takeover_needs_is_made_each_minute(tmp_path, lines, is_minutely, may_be_old):
-    site = Site(tmp_path)
+def test_copy_that_a_takeover_needs_is_made_each_minute(site, lines, is_minutely, may_be_old):
     site.service("svc", f"{BASE}[hb#0]\ntype = OpenHA\n[sync#1]\n{lines}\n")
     service = site.loader.service("svc")
     (copy,) = (member.resource for member in service.members if member.rid == "sync#1")
@@ -442,8 +440,7 @@ def test_copy_that_a_takeover_needs_is_made_each_minute(tmp_path, lines, is_minu
 @pytest.mark.parametrize(
     ("schedule", "is_due"), [("", False), ("schedule = @1440", False), ("schedule = @1", True)]
 )
-def test_trigger_runs_only_by_its_schedule_even_after_a_missed_copy(tmp_path, monkeypatch, schedule, is_due):
-    site = Site(tmp_path)
+def test_trigger_runs_only_by_its_schedule_even_after_a_missed_copy(site, monkeypatch, schedule, is_due):
     section = f"src = /srv/a/\ndst = /srv/a\ntarget = nodes\npre_syncnodes = /bin/true\n{schedule}"
     site.service("svc", f"{BASE}[hb#0]\ntype = OpenHA\n[sync#1]\n{section}\n")
     service = site.loader.service("svc")
@@ -462,8 +459,7 @@ def test_trigger_runs_only_by_its_schedule_even_after_a_missed_copy(tmp_path, mo
         ("[app#1]\nscript = /bin/true", "app#1.script", "start = 10"),
     ],
 )
-def test_section_that_cannot_work_is_refused_by_name(tmp_path, section, subject, remedy):
-    site = Site(tmp_path)
+def test_section_that_cannot_work_is_refused_by_name(site, tmp_path, section, subject, remedy):
     site.service("svc", f"{BASE}[hb#0]\ntype = OpenHA\n{section.format(tmp_path)}\n")
     (finding,) = (each for each in node_findings(site.loader) if each.prevents and each.subject == subject)
     assert remedy.format(tmp_path) in finding.cause

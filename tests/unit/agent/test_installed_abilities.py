@@ -183,13 +183,16 @@ def test_check_says_that_agent_1_8_needs_a_line_for_the_nodes_docker(tmp_path, m
     assert ["docker_daemon_private" in finding.cause for _rid, finding in findings] == [True] * count
 
 
+def write_volume(node, second_mount_point, more=""):
+    (node.root.etc / "vol").mkdir()
+    second = f"[fs#2]\ntype = tmpfs\ndev = none\nmnt = {second_mount_point}\n"
+    (node.root.etc / "vol/data.conf").write_text(MOUNT + second)
+    node.write(f"[volume#1]\nname = data\n{more}")
+
+
 def test_volume_is_as_bad_as_its_worst_part(tmp_path, monkeypatch):
     node = Node(tmp_path, "2.1", monkeypatch)
-    (node.root.etc / "vol").mkdir()
-    (node.root.etc / "vol/data.conf").write_text(
-        f"{MOUNT}[fs#2]\ntype = tmpfs\ndev = none\nmnt = /nowhere/b\n"
-    )
-    node.write("[volume#1]\nname = data\nmonitor = true\n")
+    write_volume(node, "/nowhere/b", "monitor = true\n")
     node.fake("volume#1/fs#2", status=lambda _self: Status.UP)
     assert (node.statuses(), node.calls) == ({"volume#1": "down"}, [])
     node.fake("volume#1/fs#1", status=lambda _self: Status.UP)
@@ -202,11 +205,7 @@ def test_volume_is_as_bad_as_its_worst_part(tmp_path, monkeypatch):
 )
 def test_volume_with_an_unknown_part_is_unknown(tmp_path, monkeypatch, first_status, probe):
     node = Node(tmp_path, "2.1", monkeypatch)
-    (node.root.etc / "vol").mkdir()
-    (node.root.etc / "vol/data.conf").write_text(
-        f"{MOUNT}[fs#2]\ntype = tmpfs\ndev = none\nmnt = /nowhere/z\n"
-    )
-    node.write("[volume#1]\nname = data\n")
+    write_volume(node, "/nowhere/z")
     node.fake("volume#1/fs#1", status=lambda _self: first_status)
     node.fake("volume#1/fs#2", status=probe)
     assert node.adapter.status("web").resource("volume#1").status is Status.UNKNOWN

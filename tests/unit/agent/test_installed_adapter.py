@@ -96,10 +96,19 @@ class Site:
         return CommandResult(tuple(argv), 0, "OK\n" + json.dumps({"web": {"resources": resources}}), "")
 
 
+@pytest.fixture
+def version():
+    return "2.1"
+
+
+@pytest.fixture
+def site(tmp_path, version):
+    return Site(tmp_path, version)
+
+
 @pytest.mark.parametrize(("version", "wrong", "right"), [("1.5", "conf", "env"), ("2.1", "env", "conf")])
-def test_service_file_suffix_that_installed_agent_ignores_is_an_error(tmp_path, version, wrong, right):
+def test_service_file_suffix_that_installed_agent_ignores_is_an_error(site, wrong, right):
     """The embedded agent reads both suffixes, so the fault would appear only after a change of agents."""
-    site = Site(tmp_path, version)
     text = WEB.format(more="").replace("[vg#1]", "[disk#1]\ntype = vg")
     (site.root.etc / f"web.{wrong}").write_text(text)
     declared = site.adapter.declare()
@@ -112,14 +121,13 @@ def test_service_file_suffix_that_installed_agent_ignores_is_an_error(tmp_path, 
     assert not site.adapter.declare().errors
 
 
-def test_service_id_added_by_agent_does_not_count_as_file_difference(tmp_path):
+def test_service_id_added_by_agent_does_not_count_as_file_difference(site):
     """Agent 2.1 writes it by itself: an alarm would tell of another version for ever."""
 
     def mark(more):
         site.write(more)
         return site.adapter.declare().services[0].file
 
-    site = Site(tmp_path, "2.1")
     assert mark("id = b8695ed7") == mark("id = 51a4495b") == mark("")
     assert mark("") != mark("comment = x")
 
@@ -204,8 +212,7 @@ def numeric_getaddrinfo(host, port, flags=0, real=socket.getaddrinfo):
     return real(host, port, flags=flags | socket.AI_NUMERICHOST)
 
 
-def test_section_that_was_removed_from_a_running_service_needs_the_agents_stop(tmp_path):
-    site = Site(tmp_path, "2.1")
+def test_section_that_was_removed_from_a_running_service_needs_the_agents_stop(site):
     unseen_work(site, VISIBLE + "[container#1]\ntype = lxc\n")
     assert site.adapter.start("web") == 0
     assert "the installed agent" in unseen_work(site, VISIBLE)
@@ -228,8 +235,7 @@ def test_guardians_proof_replaces_a_stop_of_the_agent_that_was_killed(tmp_path):
     ]
 
 
-def test_agent_2_1_service_with_orchestrate_set_to_ha_is_an_error(tmp_path):
-    site = Site(tmp_path, "2.1")
+def test_agent_2_1_service_with_orchestrate_set_to_ha_is_an_error(site):
     site.write("orchestrate = ha")
     declared = site.adapter.declare()
     assert declared.services == ()
@@ -264,9 +270,8 @@ def test_services_are_not_forgotten_when_installed_agent_is_removed(tmp_path):
         site.adapter.declare()
 
 
-def test_config_section_that_agent_2_1_ignores_is_reported_as_error(tmp_path):
+def test_config_section_that_agent_2_1_ignores_is_reported_as_error(site):
     """The tutorial's [vg#1]: after an upgrade from 1.8 no node could mount what is on it."""
-    site = Site(tmp_path, "2.1")
     site.write()
     (error,) = site.adapter.declare().errors
     assert error.endswith("vg#1: OpenSVC agent 2.1-0 ignores it: write [disk#1] and type = vg")
@@ -293,10 +298,7 @@ def test_agent_being_upgraded_is_not_mistaken_for_older_version(tmp_path):
         ("2.1", ["web", "start", "--local"], ["web", "stop", "--local"]),
     ],
 )
-def test_service_is_started_through_agent_and_stopped_even_if_agent_has_it_frozen(
-    tmp_path, version, start, stop
-):
-    site = Site(tmp_path, version)
+def test_service_is_started_through_agent_and_stopped_even_if_agent_has_it_frozen(site, version, start, stop):
     assert site.adapter.start("web") == 0
     site.agent.service_flag("web").parent.mkdir(parents=True, exist_ok=True)
     site.agent.service_flag("web").touch()
@@ -378,8 +380,7 @@ def test_mount_that_agent_wrongly_reports_down_blocks_start_on_peer(tmp_path, mo
 
 
 @pytest.mark.parametrize("version", ["1.8", "2.1"])
-def test_daemon_obeys_failback_and_runs_checks_beside_an_installed_agent(tmp_path, version):
-    site = Site(tmp_path, version)
+def test_daemon_obeys_failback_and_runs_checks_beside_an_installed_agent(site):
     checks = "[check#a]\ncheck = /bin/false\n[check#b]\ncheck = /bin/true\ntimeout = 99\n"
     (site.root.etc / "web.conf").write_text(
         f"[DEFAULT]\nnodes = n1 n2\n[hb#0]\ntype = openha\nfailback = 30\n{checks}"
@@ -392,8 +393,7 @@ def test_daemon_obeys_failback_and_runs_checks_beside_an_installed_agent(tmp_pat
     assert site.adapter.status("web").checks == (ResourceStatus("check#a", Status.DOWN, ("exit 1",)),)
 
 
-def test_status_of_a_spare_node_tells_what_a_start_would_lack(tmp_path):
-    site = Site(tmp_path, "2.1")
+def test_status_of_a_spare_node_tells_what_a_start_would_lack(site):
     text = "[DEFAULT]\nnodes = n1 n2\nhard_affinity = db\n[app#1]\nscript = /nowhere/run\n"
     (site.root.etc / "web.conf").write_text(text)
     assert site.adapter.status("web").lacks.startswith("app#1: script /nowhere/run does not exist")
@@ -406,8 +406,7 @@ def test_status_of_a_spare_node_tells_what_a_start_would_lack(tmp_path):
     assert round_findings(site.adapter.loader(is_thorough=True), "web@test") == []
 
 
-def test_volume_is_checked_by_its_own_file_with_the_values_that_the_agent_tells(tmp_path):
-    site = Site(tmp_path, "2.1")
+def test_volume_is_checked_by_its_own_file_with_the_values_that_the_agent_tells(site, tmp_path):
 
     def evaluate(argv, *_):
         return CommandResult(argv, 0, "/dev/sdzz\n" if argv[1:3] == ["vol/web-data", "get"] else "", "")
@@ -425,9 +424,8 @@ def test_volume_is_checked_by_its_own_file_with_the_values_that_the_agent_tells(
     assert "volume#1/fs#1.dev: device /dev/sdzz does not exist" in finding.cause
 
 
-def test_start_script_of_a_service_in_a_namespace_is_compared(tmp_path):
+def test_start_script_of_a_service_in_a_namespace_is_compared(site, tmp_path):
     """The difference is accepted in [env], where the agent allows any keyword."""
-    site = Site(tmp_path, "2.1")
     script = tmp_path / "run"
     script.write_text("one")
     folder = site.root.etc / "namespaces/test/svc"
@@ -440,8 +438,7 @@ def test_start_script_of_a_service_in_a_namespace_is_compared(tmp_path):
     assert f"= {script}  into [env]. " in finding.cause
 
 
-def test_mounts_addresses_and_containers_of_service_are_resolved_through_agent(tmp_path):
-    site = Site(tmp_path, "2.1")
+def test_mounts_addresses_and_containers_of_service_are_resolved_through_agent(site):
     (site.root.etc / "vol").mkdir()
     (site.root.etc / "vol/web-vol-1.conf").write_text("[DEFAULT]\nnodes = n1 n2\n[fs#1]\nmnt = /srv/{fqdn}\n")
     (site.root.etc / "web.conf").write_text(
@@ -568,9 +565,8 @@ def test_unit_may_be_started_by_hand_after_a_failed_restart(tmp_path, monkeypatc
         ("[drbd#1]\nres = web", ["replicated disk web"]),
     ],
 )
-def test_disks_of_installed_agent_need_the_proof_of_the_kernel(tmp_path, section, expected):
+def test_disks_of_installed_agent_need_the_proof_of_the_kernel(site, section, expected):
     """A directory, a share and a device that stays mounted have no such proof."""
-    site = Site(tmp_path, "2.1")
     (site.root.etc / "web.conf").write_text(f"[DEFAULT]\nnodes = n1 n2\n{section}\n")
     names = map(str, site.adapter.holdings("web"))
     assert [name for name in names if name.startswith(("device", "pool", "replicated"))] == expected
@@ -598,16 +594,14 @@ def _write(site, name, sections, default=""):
         ("tags@n1 = noaction", "tags = data", "2.1"),
     ],
 )
-def test_resource_is_held_and_watched_where_its_agent_moves_it(tmp_path, version, default, line, moves_with):
-    site = Site(tmp_path, version)
+def test_resource_is_held_and_watched_where_its_agent_moves_it(site, version, default, line, moves_with):
     _write(site, "web", f"[fs#1]\ntype = xfs\ndev = /dev/sdzz\nmnt = /a\nmonitor = true\n{line}", default)
     (service,) = site.adapter.declare().services
     assert bool(service.monitoring.resources) is (version in moves_with)
     assert (Holding(HoldingKind.DEVICE, "/dev/sdzz") in service.holds) is (version in moves_with)
 
 
-def test_sections_that_only_the_agent_reads_are_watched_and_a_bad_setting_prevents_no_start(tmp_path):
-    site = Site(tmp_path, "2.1")
+def test_sections_that_only_the_agent_reads_are_watched_and_a_bad_setting_prevents_no_start(site):
     sections = "[container#1]\ntype = lxc\nrestart = 2\nmonitor = false\n[volume#1]"
     _write(site, "web", sections)
     watched = site.adapter.declare().services[0].monitoring.resources
@@ -627,8 +621,7 @@ def test_sections_that_only_the_agent_reads_are_watched_and_a_bad_setting_preven
         ("[volume#1]\nname = data", "the volume group"),
     ],
 )
-def test_copy_of_a_service_is_not_started_and_owns_nothing(tmp_path, section, role):
-    site = Site(tmp_path, "2.1")
+def test_copy_of_a_service_is_not_started_and_owns_nothing(site, section, role):
     (site.root.etc / "vol").mkdir()
     (site.root.etc / "vol/data.conf").write_text("[disk#1]\ntype = vg\nname = data\n")
     _write(site, "web", section)
@@ -644,8 +637,7 @@ def test_copy_of_a_service_is_not_started_and_owns_nothing(tmp_path, section, ro
 
 
 @pytest.mark.parametrize(("have_run", "refused"), [({"web"}, {"blog"}), ({"web", "blog"}, set())])
-def test_service_with_only_the_script_of_another_is_a_copy_unless_it_has_run(tmp_path, have_run, refused):
-    site = Site(tmp_path, "2.1")
+def test_service_with_only_the_script_of_another_is_a_copy_unless_it_has_run(site, have_run, refused):
     for name in ("web", "blog"):
         _write(site, name, "[app#1]\nscript = /opt/run")
     run_history.record_runs(site.root, have_run)
@@ -663,9 +655,8 @@ def test_services_that_have_run_with_one_script_and_nested_mounts_still_start(tm
 
 
 @pytest.mark.parametrize(("check_status", "verbs"), [(0, ["status", "stop"]), (1, ["status"])])
-def test_deleted_application_is_stopped_unless_a_status_has_seen_it_down(tmp_path, check_status, verbs):
+def test_deleted_application_is_stopped_unless_a_status_has_seen_it_down(site, tmp_path, check_status, verbs):
     """It may have become another service's since."""
-    site = Site(tmp_path, "2.1")
     script = tmp_path / "side"
     script.touch()
     site.says[str(script)] = check_status

@@ -29,7 +29,7 @@ from opensvc_hb.node.ownership import COPY_BY_VARIABLE
 from opensvc_hb.node.paths import Root
 from tests.lab.agents.trees import make_tree
 from tests.unit.agent.rsync_pair import FS, Pair
-from tests.unit.agent_site import BASE
+from tests.unit.agent_site import BASE, write_script
 from tests.waiting import wait_for
 
 pytestmark = pytest.mark.slow
@@ -52,7 +52,10 @@ class Mover(Pair):
 
     def __init__(self, top, more=""):
         super().__init__(top)
-        self._program("svcmgr", f"#!/bin/sh\necho '{facts_line(NodeFacts('n2', str(self.n2.top), ''))}'\n")
+        write_script(
+            self.programs / "svcmgr",
+            f"#!/bin/sh\necho '{facts_line(NodeFacts('n2', str(self.n2.top), ''))}'\n",
+        )
         self.here = self.n1.top / "data"
         self.there = self.n2.top / "data"
         self.here.mkdir()

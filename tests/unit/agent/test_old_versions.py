@@ -10,6 +10,7 @@ from opensvc_hb.agent.resource import Settlement
 from opensvc_hb.drivers.resource.sync import _rsync
 from opensvc_hb.drivers.resource.sync._old_versions import DAY_S, HOUR_S, moment_name
 from tests.copied_pair import POLICY, CopiedPair, contents, findings
+from tests.unit.agent_site import write_script
 
 pytestmark = pytest.mark.slow
 
@@ -91,8 +92,7 @@ def test_missing_source_is_named_and_comes_back_with_its_mode(tmp_path, monkeypa
 
 def test_files_wait_if_the_disk_has_no_room_although_keep_replaced_has(tmp_path, monkeypatch):
     pair = copied_pair(tmp_path, monkeypatch, photos(""), POLICY)
-    (pair.top / "bin/df").write_text("#!/bin/sh\necho Avail; echo 2000\n")
-    (pair.top / "bin/df").chmod(0o755)
+    write_script(pair.top / "bin/df", "#!/bin/sh\necho Avail; echo 2000\n")
     delete(pair, photos(""))
     assert not pair.copy_from("deb1").send_first()
     assert pair.files("deb2") == photos("")
@@ -178,8 +178,7 @@ def test_old_versions_thin_out_and_no_deleted_file_is_lost(tmp_path, monkeypatch
     assert {state[:8] for state in states} >= {folder[:8] for folder in folders}, "one for each day"
     assert len(os.listdir(home_of(pair))) < 150
 
-    (pair.top / "bin/du").write_text(f'#!/bin/sh\necho "$@" >>{pair.top}/du.log\nexec /usr/bin/du "$@"\n')
-    (pair.top / "bin/du").chmod(0o755)
+    write_script(pair.top / "bin/du", f'#!/bin/sh\necho "$@" >>{pair.top}/du.log\nexec /usr/bin/du "$@"\n')
     pair.write("deb1", {"sub/state": "2"})
     pair.copy("deb1")
     assert len((pair.top / "du.log").read_text().split()) < 10, "the old folders are not walked again"

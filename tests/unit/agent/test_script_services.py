@@ -2,11 +2,9 @@
 
 import logging
 import os
-import queue
 import re
 import signal
 import sys
-from pathlib import Path
 
 import pytest
 
@@ -15,7 +13,6 @@ from opensvc_hb.agent.adapters.script_services import ScriptService, declare_sta
 from opensvc_hb.agent.config.script_lines import find_script_service
 from opensvc_hb.agent.support.lock import LockHeldError, service_lock
 from opensvc_hb.agent.support.run_script import run_program
-from opensvc_hb.cli import svcmgr
 from opensvc_hb.core.model.config import Config, Service
 from opensvc_hb.core.model.effects import RunAction
 from opensvc_hb.core.model.events import ActionFinished, ActionResult
@@ -25,40 +22,16 @@ from opensvc_hb.daemon.configuration.files import ClusterFiles
 from opensvc_hb.daemon.configuration.retained_services import FORGET_S
 from opensvc_hb.daemon.configuration.settings import Settings
 from opensvc_hb.linux.tracking import started_flag
-from opensvc_hb.node.finding.file_errors import (
-    file_error,
-)
+from opensvc_hb.node.finding.file_errors import file_error
 from opensvc_hb.node.services_table import read_checked, services_path
-from opensvc_hb.runner.client.api import DeclaredServices, Runner
-from tests.unit.agent_site import BASE, Site
+from opensvc_hb.runner.client.api import DeclaredServices
+from tests.unit.agent_site import BASE, HEARTBEAT, write_script
+from tests.unit.guardian_site import lives
 from tests.waiting import LIMIT_S, growing_limits
-
-REPOSITORY = Path(__file__).resolve().parents[3]
-HEARTBEAT = "[hb#0]\ntype = OpenHA\n"
-
-
-@pytest.fixture
-def site(tmp_path):
-    return Site(tmp_path)
-
-
-@pytest.fixture
-def adapter(site):
-    return NodeAdapter(site.root, site.node, site.loader)
-
-
-def is_gone(pid):
-    """Tell whether a process does nothing any more; whoever inherited it may reap it late."""
-    try:
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] == "Z"
-    except OSError:
-        return True
 
 
 def make_script(site, name, body, interpreter="#!/bin/sh"):
-    path = site.top / name
-    path.write_text(f'{interpreter}\necho "{name} $*" >> {site.top}/calls\n{body}\n')
-    path.chmod(0o755)
+    path = write_script(site.top / name, f'{interpreter}\necho "{name} $*" >> {site.top}/calls\n{body}\n')
     return str(path)
 
 
@@ -152,9 +125,7 @@ def test_script_exit_status_is_logged_in_openha_wording(site, body, status, word
 
 
 def test_unexecutable_script_gives_status_255(site):
-    plain = site.top / "plain"
-    plain.write_text("exit 0\n")
-    plain.chmod(0o755)
+    plain = write_script(site.top / "plain", "exit 0\n")
     for script, why in (("/nonexistent", "No such file or directory"), (str(plain), "Exec format error")):
         end = run_program([script, "start"], site.top / "out", lambda line: None)
         assert (end.status, end.errors) == (
@@ -365,16 +336,14 @@ def test_force_start_and_force_stop_set_recorded_state_of_script_service(site, a
     assert adapter.verify("registry").avail.value == "down"
 
 
-def test_manual_action_on_script_service_requires_cluster_option(site, capsys, monkeypatch):
+def test_manual_action_on_script_service_requires_cluster_option(site, call_svcmgr):
     registry(site)
-    monkeypatch.setenv("OSVC_ROOT", str(site.top))
-    monkeypatch.setenv("OSVC_NODENAME", "n1")
     started_flag.set_started(site.root, "registry")
-    assert svcmgr.main(["-s", "registry", "stop"], "svcmgr") == 1
-    assert "managed by a clusterware" in capsys.readouterr().err
-    assert svcmgr.main(["-s", "registry", "--cluster", "startip"], "svcmgr") == 1
+    refused = call_svcmgr("-s", "registry", "stop")
+    assert (refused.returncode, "managed by a clusterware" in refused.stderr) == (1, True)
+    assert call_svcmgr("-s", "registry", "--cluster", "startip").returncode == 1
     assert calls(site) == []
-    assert svcmgr.main(["-s", "registry", "--cluster", "stop"], "svcmgr") == 0
+    assert call_svcmgr("-s", "registry", "--cluster", "stop").returncode == 0
     assert calls(site) == ["registry.sh stop"]
     assert not started_flag.is_started(site.root, "registry")
 
@@ -391,25 +360,6 @@ def test_second_concurrent_action_on_same_service_is_refused(site, adapter):
 
 
 # -- inside the daemon's runner: real processes, the real factory ---------------------------
-
-
-@pytest.fixture
-def inbox():
-    return queue.Queue()
-
-
-@pytest.fixture
-def runner(site, inbox):
-    environment = {
-        "OSVC_ROOT": str(site.top),
-        "OSVC_NODENAME": site.node,
-        "PYTHONPATH": str(REPOSITORY),
-        "PATH": os.environ.get("PATH", "/usr/sbin:/usr/bin:/sbin:/bin"),
-    }
-    made = Runner(inbox, logging.getLogger("test.foreign_runner"), environment)
-    made.start()
-    yield made
-    made.close()
 
 
 def finished(runner, inbox, verb, action_id, limit_s=LIMIT_S):
@@ -447,7 +397,7 @@ def test_hung_script_is_killed_with_its_children_at_timeout(site, runner, inbox)
         assert event.outcome is ActionResult.TIMED_OUT
         if pid_file.exists() and pid_file.read_text():
             break
-    assert is_gone(int(pid_file.read_text()))
+    assert not lives(int(pid_file.read_text()))
     assert finished(runner, inbox, ActionVerb.VERIFY, number + 1).avail is Avail.DOWN
 
 
@@ -459,6 +409,6 @@ def test_stop_kills_processes_left_running_by_start_script(site, adapter):
     assert adapter.start("registry") == 0
     pid = int((site.top / "pids").read_text().split()[0])
     assert adapter.stop("registry", at_once=True) == 0
-    assert is_gone(pid)
+    assert not lives(pid)
     assert [line for line in site.log if "still running after the stop" in line]
     assert adapter.held("registry").avail is Avail.DOWN

@@ -8,7 +8,7 @@ from opensvc_hb.agent.adapters.node import NodeAdapter
 from opensvc_hb.agent.resource import CommandResult, Status
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.status.evaluate import status_to_show
-from opensvc_hb.cli import svcmgr, svcmon
+from opensvc_hb.cli import svcmon
 from opensvc_hb.errors import ConfigurationErrors
 from tests.unit.agent_site import BASE, Site
 
@@ -16,23 +16,18 @@ STARTED = BASE + "[ip#1]\ntype = fake\nfile = FILE:old\n"
 
 
 @pytest.mark.slow
-def test_commands_and_daemon_judge_the_running_version_of_an_edited_file(tmp_path, monkeypatch, capsys):
-    site = Site(tmp_path)
+def test_commands_and_daemon_judge_the_running_version_of_an_edited_file(site, call_svcmgr, capfd):
     site.service("svc", STARTED)
     adapter = NodeAdapter(site.root, "n1")
     assert adapter.start("svc") == 0
     site.service("svc", STARTED.replace(":old", ":new"))
-    monkeypatch.setenv("OSVC_ROOT", str(tmp_path))
-    monkeypatch.setenv("OSVC_NODENAME", "n1")
-    capsys.readouterr()
-
     watched = adapter.status("svc").resource("ip#1")
     assert (watched.status, watched.label) == (Status.UP, "fake old")
-    assert svcmgr.main(["-s", "svc", "print", "status"], "svcmgr") == 0
-    rows = [line.split()[-3:] for line in capsys.readouterr().out.splitlines() if "ip#1" in line]
-    assert rows == [["up", "fake", "old"]]
+    done = call_svcmgr("-s", "svc", "print", "status")
+    rows = [line.split()[-3:] for line in done.stdout.splitlines() if "ip#1" in line]
+    assert (done.returncode, rows) == (0, [["up", "fake", "old"]])
     assert svcmon.main(["--refresh", "--format", "json"]) == 0
-    assert json.loads(capsys.readouterr().out)["svc"]["avail"] == "up"
+    assert json.loads(capfd.readouterr().out)["svc"]["avail"] == "up"
 
     site.service("svc", STARTED + "[ip#2]\ntype = fake\n")
     with pytest.raises(ConfigurationErrors, match="file must be set"):

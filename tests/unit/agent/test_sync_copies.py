@@ -14,7 +14,8 @@ import pytest
 from opensvc_hb.agent.config.sync_schedule import DAY_NAMES, failure_name, last_sent_name
 from opensvc_hb.node import unsent_files
 from tests.unit.agent.rsync_pair import FS, Pair
-from tests.unit.agent_site import BASE
+from tests.unit.agent_site import BASE, write_script
+from tests.unit.guardian_site import lives
 from tests.waiting import LIMIT_S, wait_for
 
 pytestmark = pytest.mark.slow
@@ -41,8 +42,7 @@ def test_sync_copies_service_files_to_peer_and_updates_status_on_both_nodes(pair
     etc = pair.n1.root.etc
     (etc / "svc.env").chmod(0o640)
     (etc / "svc.dir").mkdir()
-    (etc / "svc.dir/launcher").write_text("#!/bin/sh\n")
-    (etc / "svc.dir/launcher").chmod(0o755)
+    write_script(etc / "svc.dir/launcher", "#!/bin/sh\n")
     (etc / "svc.dir/memory.core").write_text("")
     (etc / "svc.d").symlink_to("svc.dir")
     (etc / "svc").symlink_to("../../usr/bin/svcmgr")
@@ -385,7 +385,7 @@ def test_service_stop_aborts_running_sync_instead_of_waiting(pair):
         assert copy.wait(LIMIT_S) == 1
         assert "another action needs the service" in copy.stderr.read()
     assert not (pair.n1.top / "up").exists()
-    assert not [pid for pid in marked_processes(pair.n1.top) if alive(pid)]
+    assert not [pid for pid in marked_processes(pair.n1.top) if lives(pid)]
 
 
 def marked_processes(top):
@@ -396,13 +396,6 @@ def marked_processes(top):
                     yield int(entry.name)
             except OSError:
                 continue
-
-
-def alive(pid):
-    try:
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] not in "ZX"
-    except OSError:
-        return False
 
 
 def test_stale_pid_in_sync_lock_file_does_not_get_unrelated_process_killed(pair):

@@ -14,6 +14,7 @@ from opensvc_hb.agent.sync.routes import working_routes
 from opensvc_hb.linux.network.addresses import Interface, NetState
 from opensvc_hb.node.paths import Root
 from tests.copied_pair import CopiedPair
+from tests.unit.agent_site import write_script
 
 SSH = """#!/bin/sh
 echo $$ >>"$0.pids"
@@ -38,8 +39,7 @@ def loader(top, monkeypatch):
     root = Root(top)
     root.hb.mkdir(parents=True)
     (root.hb / "monitor").write_text("n1 unicast eth0 192.0.2.2 5010 5\nn1 unicast eth1 10.0.2.2 5010 5\n")
-    (top / "ssh").write_text(SSH)
-    (top / "ssh").chmod(0o755)
+    write_script(top / "ssh", SSH)
     monkeypatch.setenv("PATH", f"{top}:{os.environ['PATH']}")
     return Loader(root, "n1")
 

@@ -43,27 +43,23 @@ def test_line_is_foreign_if_only_the_source_has_its_address(tmp_path, monkeypatc
     assert [line.number for line in lines if line.is_foreign()] == numbers
 
 
-@pytest.mark.parametrize(("result", "is_tried"), [("success", True), ("exit-code", False)])
-def test_only_a_reload_that_has_succeeded_tries_the_settings(tmp_path, result, is_tried):
+@pytest.mark.parametrize(
+    ("state", "result", "command"),
+    [
+        ("active", "success", ""),
+        ("active", "exit-code", "systemctl reload web.service"),
+        *((state, "success", "hbmgr restart web") for state in ("inactive", "failed", "activating")),
+    ],
+)
+def test_only_a_successful_reload_of_an_active_unit_tries_the_settings(tmp_path, state, result, command):
     (tmp_path / "conf").touch()
     shown = (
         f"ActiveEnterTimestampMonotonic=1\nStateChangeTimestampMonotonic={time.monotonic_ns() // 1000}\n"
-        f"ActiveState=active\nReloadResult={result}\nCanReload=yes\n"
+        f"ActiveState={state}\nReloadResult={result}\nCanReload=yes\n"
     )
     reader = unit_reader(parse_properties(shown), "web.service", ())
     note = untried_note("web", "n1", [f"{tmp_path}/conf"], [reader])
-    assert note == "" if is_tried else note.endswith("on n1: systemctl reload web.service")
-
-
-@pytest.mark.parametrize("state", ["inactive", "failed", "activating"])
-def test_stop_or_failed_start_after_the_change_tries_nothing(tmp_path, state):
-    (tmp_path / "conf").touch()
-    shown = (
-        f"ActiveEnterTimestampMonotonic=1\nStateChangeTimestampMonotonic={time.monotonic_ns() // 1000}\n"
-        f"ActiveState={state}\nReloadResult=success\nCanReload=yes\n"
-    )
-    reader = unit_reader(parse_properties(shown), "web.service", ())
-    assert untried_note("web", "n1", [f"{tmp_path}/conf"], [reader]).endswith("on n1: hbmgr restart web")
+    assert note.endswith(f"on n1: {command}") if command else note == ""
 
 
 def test_reload_of_another_program_tries_nothing(tmp_path):

@@ -8,16 +8,10 @@ from opensvc_hb.agent.config.names import list_services, misnamed_files
 from opensvc_hb.core.model.config import Config, Service
 from opensvc_hb.core.model.states import Avail
 from opensvc_hb.daemon.configuration import reloading
-from tests.unit.agent_site import BASE, Site
+from tests.unit.agent_site import BASE, HEARTBEAT, write_script
 
-HEARTBEAT = "[hb#0]\ntype = OpenHA\n"
 APP = "[app#1]\nscript = /srv/launcher\nstart = 1\n"
 FS = "[fs#1]\ntype = ext4\ndev = /dev/mapper/{0}\nmnt = /srv/{0}\n"
-
-
-@pytest.fixture
-def site(tmp_path):
-    return Site(tmp_path)
 
 
 def declared(site):
@@ -66,9 +60,7 @@ def test_running_service_continues_when_its_file_is_copied_under_another_name(si
 
 
 def test_copied_service_file_does_not_report_original_service_as_its_own_instance(site):
-    launcher = site.top / "launcher"
-    launcher.write_text("#!/bin/sh\n")
-    launcher.chmod(0o755)
+    launcher = write_script(site.top / "launcher", "#!/bin/sh\n")
     text = BASE + HEARTBEAT + APP.replace("/srv/launcher", str(launcher)) + "check = 1\n"
     site.service("web", text)
     keep_ran(site, "web")

@@ -7,23 +7,9 @@ import pytest
 from opensvc_hb.agent.adapters.declaration import Declarations
 from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
 from opensvc_hb.agent.adapters.node import NodeAdapter
-from tests.unit.agent_site import BASE, Site
+from tests.unit.agent_site import BASE, HEARTBEAT, Site
 
-HEARTBEAT = "[hb#0]\ntype = OpenHA\n"
 TUTORIAL = Path(__file__).parents[3] / "data/tutorial"
-
-
-@pytest.fixture
-def site(tmp_path):
-    return Site(tmp_path)
-
-
-def complaints(site, text, suffix=".env"):
-    """Errors and notices of a file, its folder left out."""
-    site.service("svc", text, suffix)
-    errors, notices = site.loader.validate("svc")
-    folder = f"{site.root.etc}/"
-    return [str(e).replace(folder, "") for e in errors], [str(n).replace(folder, "") for n in notices]
 
 
 def fs(number, mnt, dev="none", kind="tmpfs", more=""):
@@ -32,13 +18,13 @@ def fs(number, mnt, dev="none", kind="tmpfs", more=""):
 
 def test_autostart_node_keyword_with_enabled_heartbeat_is_an_error(site):
     text = BASE + "autostart_node = n1\n"
-    assert complaints(site, text) == ([], [])
-    assert complaints(site, text + HEARTBEAT + "disable = true\n") == ([], [])
-    assert complaints(site, text + HEARTBEAT)[0] == [
+    assert site.complaints(text) == ([], [])
+    assert site.complaints(text + HEARTBEAT + "disable = true\n") == ([], [])
+    assert site.complaints(text + HEARTBEAT)[0] == [
         "svc.env:4: DEFAULT.autostart_node: remove it: hb#0 hands the service to the heartbeat, "
         "which decides where it starts"
     ]
-    assert complaints(site, BASE + "autostart_node = n9\n") == (
+    assert site.complaints(BASE + "autostart_node = n9\n") == (
         [],
         ["svc.env:4: DEFAULT.autostart_node: 'n9' is no node of this service: nothing starts there"],
     )
@@ -78,26 +64,26 @@ def test_service_with_conflicting_keywords_fails_validation_but_can_still_be_sto
     ],
 )
 def test_two_resources_with_same_mount_point_or_address_are_an_error(site, text, error):
-    assert complaints(site, BASE + text) == ([error], [])
+    assert site.complaints(BASE + text) == ([error], [])
 
 
 def test_two_resources_may_share_pseudo_file_system_subvolume_or_nfs_export(site):
     bind = fs(3, "/c", "/data", "bind") + fs(4, "/d", "/data", "bind")
     variants = fs(5, "/e", more="disable@n1 = true\n") + fs(6, "/e", more="disable@n2 = true\n")
-    assert complaints(site, BASE + fs(1, "/a") + fs(2, "/b") + bind + variants) == ([], [])
+    assert site.complaints(BASE + fs(1, "/a") + fs(2, "/b") + bind + variants) == ([], [])
 
 
 def test_mount_order_that_would_hide_inner_file_system_is_an_error(site):
     inner, outer = fs(1, "/srv/web/data"), fs(2, "/srv/web")
-    assert complaints(site, BASE + inner + outer) == ([], [])
+    assert site.complaints(BASE + inner + outer) == ([], [])
     later = BASE + inner + fs(2, "/srv/web", more="subset = z\n")
-    assert complaints(site, later)[0] == [
+    assert site.complaints(later)[0] == [
         "svc.env:7: fs#1.mnt: '/srv/web/data' lies on /srv/web, which fs#2 mounts later, over it: "
         "subset 'z' comes after ''"
     ]
     together = BASE + fs(1, "/srv/web/data", more="subset = a\n") + fs(2, "/srv/web", more="subset = a\n")
-    assert complaints(site, together) == ([], [])
-    assert complaints(site, together + "[subset#fs:a]\nparallel = true\n")[0] == [
+    assert site.complaints(together) == ([], [])
+    assert site.complaints(together + "[subset#fs:a]\nparallel = true\n")[0] == [
         "svc.env:7: fs#1.mnt: '/srv/web/data' lies on /srv/web, which fs#2 mounts at the same time: "
         "the subset 'a' cannot be parallel"
     ]
@@ -105,20 +91,20 @@ def test_mount_order_that_would_hide_inner_file_system_is_an_error(site):
 
 def test_image_file_on_file_system_that_is_mounted_later_is_an_error(site):
     text = BASE + "[loop#1]\nfile = /srv/web/image\n" + fs(1, "/srv/web")
-    assert complaints(site, text)[0] == [
+    assert site.complaints(text)[0] == [
         "svc.env:5: loop#1.file: '/srv/web/image' lies on /srv/web, which fs#1 mounts after loop#1 needs it"
     ]
     image = BASE + fs(1, "/aaa", "/srv/web/image", "ext4") + fs(2, "/srv/web")
-    assert complaints(site, image) == ([], [])
-    assert complaints(site, image.replace("/aaa", "/srv/web/inner")) == ([], [])
+    assert site.complaints(image) == ([], [])
+    assert site.complaints(image.replace("/aaa", "/srv/web/inner")) == ([], [])
 
 
 def test_subset_section_that_no_resource_belongs_to_gives_notice(site):
     member = fs(1, "/a", more="subset = x\n")
     disk = "[disk#1]\ntype = loop\nfile = /f\nsubset = x\n"
     for name in ("fs:x", "disk.loop:x", "disk:x"):
-        assert complaints(site, BASE + member + disk + f"[subset#{name}]\nparallel = yes\n") == ([], [])
-    assert complaints(site, BASE + member + "[subset#fs:y]\nparallel = yes\n") == (
+        assert site.complaints(BASE + member + disk + f"[subset#{name}]\nparallel = yes\n") == ([], [])
+    assert site.complaints(BASE + member + "[subset#fs:y]\nparallel = yes\n") == (
         [],
         ["svc.env:9: subset#fs:y: no resource is in this subset: it has no effect"],
     )
@@ -128,17 +114,9 @@ def test_subset_section_that_no_resource_belongs_to_gives_notice(site):
     assert site.loader.service("later").parallel_sets == {"disk.loop:x"}
 
 
-def test_section_that_appears_twice_in_service_file_gives_notice(site):
-    text = BASE + fs(1, "/a") + "[fs#1]\nmnt_opt = size=1m\n"
-    assert complaints(site, text) == (
-        [],
-        ["svc.env:8: [fs#1]: stands twice (also on line 4): both count, as one section"],
-    )
-
-
 def test_resource_conflicts_are_checked_with_values_of_each_node(site):
     text = BASE + fs(1, "/a", more="mnt@n2 = /b\n") + fs(2, "/b")
-    assert complaints(site, text)[0] == [
+    assert site.complaints(text)[0] == [
         "svc.env:12: fs#2.mnt: '/b' is the mount point of fs#1 already (line 8) (on n2)"
     ]
 
@@ -159,7 +137,7 @@ def test_tutorial_service_files_pass_validation(tmp_path, name):
 
 def test_all_errors_in_service_file_are_reported_together(site):
     text = BASE + "foo = 1\nautostart_node = n1\n" + HEARTBEAT + fs(1, "/a", more="bar = 1\n")
-    errors, _ = complaints(site, text + fs(2, "/b") + fs(3, "/b"))
+    errors, _ = site.complaints(text + fs(2, "/b") + fs(3, "/b"))
     assert [error.split(" ")[1] for error in errors] == [
         "DEFAULT.foo:",
         "DEFAULT.autostart_node:",

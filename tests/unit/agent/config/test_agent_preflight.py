@@ -19,17 +19,12 @@ from opensvc_hb.cli.keywords_text import all_tables
 from opensvc_hb.cli.svcmgr_options import UsageError, read_command_line
 from opensvc_hb.node.paths import Root
 from tests.lab.agents.trees import make_tree
-from tests.unit.agent_site import BASE, Site
+from tests.unit.agent_site import BASE, write_script
 
 HEARTBEAT = "[hb#0]\ntype = openha\n"
 MEMORY = "[fs#1]\ntype = tmpfs\ndev = none\nmnt = FILE:data\n"
 NO_DISK = "[fs#1]\ntype = ext4\ndev = /dev/sdzz\nmnt = /mnt\n"
 APPLICATION = "[app#1]\nscript = /bin/true\nstart = 1\ncheck = 1\n"
-
-
-@pytest.fixture
-def site(tmp_path):
-    return Site(tmp_path)
 
 
 def summary(loader, svcname="svc"):
@@ -74,8 +69,7 @@ def test_trigger_is_an_error_only_if_it_certainly_fails(site, command, expected)
 
 def test_script_without_first_line_runs_only_in_a_shell(site):
     """The kernel refuses such a file, and a shell then reads it itself."""
-    (site.top / "bare").write_text("exit 0\n")
-    (site.top / "bare").chmod(0o755)
+    write_script(site.top / "bare", "exit 0\n")
     assert found(site, f"{MEMORY}blocking_pre_start = FILE:bare >/dev/null") == []
     assert found(site, f"{MEMORY}blocking_pre_start = FILE:bare") == ["error fs#1.blocking_pre_start"]
 
@@ -188,8 +182,7 @@ def test_spare_node_with_a_part_of_the_service_still_checks_what_a_start_needs(s
     ],
 )
 def test_released_hooks_of_a_site_driver_become_findings(site, method, expected):
-    driver = site.root.etc / "drivers/resource/fs/fake.py"
-    driver.write_text(f"{driver.read_text()}\n    def {method}\n")
+    site.extend_driver("fs", f"def {method}")
     assert found(site, "[fs#1]\ntype = fake\nfile = FILE:up") == expected
 
 

@@ -4,13 +4,11 @@ import os
 import shutil
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 
-from tests.unit.agent_site import BASE, Site
+from tests.unit.agent_site import BASE, REPOSITORY, write_script
 
-REPOSITORY = Path(__file__).resolve().parents[4]
 LAUNCHER = "#!/bin/sh\ncase $1 in\nstart) touch {up} ;;\nstop) rm -f {up} ;;\nstatus) [ -e {up} ] ;;\nesac\n"
 SERVICE = (
     BASE
@@ -47,28 +45,16 @@ print(*ends, *looks, *(name for name in set(sys.modules) - known if "site_driver
 
 
 @pytest.mark.slow
-def test_service_actions_import_no_further_python_module_after_preload(tmp_path):
+def test_service_actions_import_no_further_python_module_after_preload(site, tmp_path):
     """A worker that imported a module is not what it was before, and takes no other action."""
-    site = Site(tmp_path)
-    launcher = tmp_path / "launcher"
-    launcher.write_text(LAUNCHER.format(up=tmp_path / "up"))
-    launcher.chmod(0o755)
+    write_script(tmp_path / "launcher", LAUNCHER.format(up=tmp_path / "up"))
     site.service("svc", SERVICE)
-    environment = {
-        **os.environ,
-        "OSVC_ROOT": str(tmp_path),
-        "OSVC_NODENAME": site.node,
-        "PYTHONPATH": str(REPOSITORY),
-    }
-    ended = subprocess.run(
-        [sys.executable, "-c", PROGRAM], env=environment, stdout=subprocess.PIPE, text=True, check=True
-    )
-    assert ended.stdout.split() == ["0", "0", "0", "up", "up", "down"]
+    done = site.python("-c", PROGRAM)
+    assert (done.returncode, done.stdout.split()) == (0, ["0", "0", "0", "up", "up", "down"]), done.stderr
 
 
 @pytest.mark.slow
-def test_preload_skips_drivers_that_no_service_uses(tmp_path):
-    site = Site(tmp_path)
+def test_preload_skips_drivers_that_no_service_uses(site):
     site.service("svc", BASE + "[vg#1]\nname = data\n[ fs#2 ]\ntype = ext4\n")
     program = """
 import sys
@@ -78,17 +64,7 @@ warm_agent(paths.root(), paths.node_name())
 drivers = (name.split(".")[3:] for name in sys.modules if name.startswith("opensvc_hb.drivers.resource."))
 print(*sorted({parts[0] for parts in drivers if len(parts) == 2 and not parts[0].startswith("_")}))
 """
-    environment = {**os.environ, "OSVC_ROOT": str(tmp_path), "OSVC_NODENAME": site.node}
-    done = subprocess.run(
-        [sys.executable, "-c", program],
-        cwd=REPOSITORY,
-        env=environment,
-        capture_output=True,
-        text=True,
-        timeout=120,
-        check=True,
-    )
-    groups = set(done.stdout.split())
+    groups = set(site.python("-c", program).stdout.split())
     assert {"disk", "fs", "sync"} <= groups
     assert not {"app", "container", "ip"} & groups
 

@@ -2,8 +2,7 @@
 
 import pytest
 
-from opensvc_hb.agent.actions.run import run_action
-from opensvc_hb.agent.actions.sequences import ACTION_SEQUENCES, Options
+from opensvc_hb.agent.actions.sequences import ACTION_SEQUENCES
 from opensvc_hb.agent.adapters.script_services import ScriptService
 from opensvc_hb.agent.resource import CommandResult
 from opensvc_hb.agent.support import frozen
@@ -28,10 +27,7 @@ def resource(rid, more=""):
 def do(site, action, text=None, **options):
     if text is not None:
         site.service("svc", BASE + text)
-    loader = site.loader
-    return run_action(
-        loader, loader.service("svc", options.get("cluster", False)), action, Options(**options)
-    )
+    return site.act(action, **options)
 
 
 TAGGED = (

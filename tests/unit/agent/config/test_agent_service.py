@@ -13,19 +13,6 @@ from opensvc_hb.errors import ConfigurationError, ConfigurationErrors
 from tests.unit.agent_site import BASE, Site
 
 
-@pytest.fixture
-def site(tmp_path):
-    return Site(tmp_path)
-
-
-def complaints(site, text, suffix=".env"):
-    """What `validate config` says, without the file's folder."""
-    site.service("svc", text, suffix)
-    errors, notices = site.loader.validate("svc")
-    folder = f"{site.root.etc}/"
-    return [str(e).replace(folder, "") for e in errors], [str(n).replace(folder, "") for n in notices]
-
-
 def test_service_is_defined_by_its_file_without_needing_a_symlink(site):
     site.service("b", BASE)
     site.service("a", BASE, ".conf")
@@ -133,8 +120,7 @@ def test_implicit_sync_resources_are_added_for_peer_and_disaster_recovery_nodes(
 
 
 def test_each_config_error_names_file_line_section_and_keyword(site):
-    errors, _ = complaints(
-        site,
+    errors, _ = site.complaints(
         "[DEFAULT]\nservice_type = XXX\nnodes = n1 n2\nfoo = bar\ndisable = maybe\n"
         "[fs#1]\ntype = fake\nnosuch = 1\n[fs#one]\ntype = fake\n[fs#2]\ntype = fakee\nfile = a\n"
         "[vmdg#1]\nvgname = a\n[fs#3]\nfile = a\n[hb#0]\nname = x\n[foo#1]\n[fs#4]\ntype = fake\nfile = a\n"
@@ -172,13 +158,13 @@ def test_each_config_error_names_file_line_section_and_keyword(site):
 
 
 def test_service_file_is_validated_for_each_of_its_nodes(site):
-    errors, _ = complaints(site, BASE + "[fs#1]\ntype = fake\nfile@n1 = /a\n")
+    errors, _ = site.complaints(BASE + "[fs#1]\ntype = fake\nfile@n1 = /a\n")
     assert errors == ["svc.env:4: fs#1.file: file must be set in section fs#1 (on n2)"]
 
 
 def test_known_keyword_that_has_no_effect_is_accepted_with_notice(site):
-    errors, notices = complaints(
-        site, BASE + "flex_min_nodes = 1\n[fs#1]\ntype = fake\nfile = /a\nfile@n9 = /b\nfile = /c\n"
+    errors, notices = site.complaints(
+        BASE + "flex_min_nodes = 1\n[fs#1]\ntype = fake\nfile = /a\nfile@n9 = /b\nfile = /c\n"
     )
     assert errors == []
     assert notices == [
@@ -190,30 +176,30 @@ def test_known_keyword_that_has_no_effect_is_accepted_with_notice(site):
 
 def test_scsi_reservation_keyword_without_disk_resource_gives_notice(site):
     message = "svc.env:4: DEFAULT.scsireserv: no resource of this service is on disks: nothing is reserved"
-    assert complaints(site, BASE + "scsireserv = true\n") == ([], [message])
-    assert complaints(site, BASE + "scsireserv = false\n") == ([], [])
-    assert complaints(site, BASE + "scsireserv = true\n[vg#1]\nvgname = web\n") == ([], [])
+    assert site.complaints(BASE + "scsireserv = true\n") == ([], [message])
+    assert site.complaints(BASE + "scsireserv = false\n") == ([], [])
+    assert site.complaints(BASE + "scsireserv = true\n[vg#1]\nvgname = web\n") == ([], [])
     assert "vg#1pr" in [member.rid for member in site.loader.service("svc").members]
 
 
 def test_unparsable_resource_type_gives_error_without_traceback(site):
-    errors, _ = complaints(site, BASE + '[fs#1]\ntype = "ext4\ndev = /dev/a\nmnt = /a\n')
+    errors, _ = site.complaints(BASE + '[fs#1]\ntype = "ext4\ndev = /dev/a\nmnt = /a\n')
     assert len(errors) == 1
     assert "fs#1.type: '\"ext4': a quote is missing" in errors[0]
 
 
 def test_resource_tagged_to_run_inside_guest_vm_is_refused(site):
-    errors, _ = complaints(site, BASE + "[fs#1]\ntype = fake\nfile = /a\ntags = encap\n")
+    errors, _ = site.complaints(BASE + "[fs#1]\ntype = fake\nfile = /a\ntags = encap\n")
     assert errors == ["svc.env:4: fs#1.tags: guests (encap) are not available"]
 
 
 def test_service_type_keyword_is_required_only_in_files_with_env_suffix(site):
-    errors, _ = complaints(site, "[DEFAULT]\nnodes = n1\n")
+    errors, _ = site.complaints("[DEFAULT]\nnodes = n1\n")
     assert errors[0].startswith("svc.env:1: DEFAULT.service_type: must be set, one of PRD")
     (site.root.etc / "svc.env").unlink()
-    assert complaints(site, "[DEFAULT]\nnodes = n1\n", ".conf")[0] == []
+    assert site.complaints("[DEFAULT]\nnodes = n1\n", ".conf")[0] == []
     assert site.loader.service("svc").service_type == "TST"
-    assert complaints(site, "[DEFAULT]\nnodes = n1\nenv = UAT\n", ".conf")[0] == []
+    assert site.complaints("[DEFAULT]\nnodes = n1\nenv = UAT\n", ".conf")[0] == []
     assert site.loader.service("svc").service_type == "UAT"
 
 
@@ -226,16 +212,8 @@ def test_resource_inherits_keywords_of_default_section(site):
 def test_driver_import_failure_is_reported_with_file_and_cause(site):
     path = site.root.etc / "drivers/resource/fs/broken.py"
     path.write_text("import nosuchmodule\n")
-    errors, _ = complaints(site, BASE + "[fs#1]\ntype = broken\n")
+    errors, _ = site.complaints(BASE + "[fs#1]\ntype = broken\n")
     assert errors == [
         "svc.env:5: fs#1.type: driver drivers/resource/fs/broken.py cannot be loaded: "
         "No module named 'nosuchmodule' (drivers/resource/fs/broken.py:1)"
     ]
-
-
-def test_every_builtin_driver_is_found_and_imports(site):
-    from opensvc_hb.agent.drivers import NoDriver
-
-    drivers = site.loader.finder.all()
-    assert [driver.reason for driver in drivers if isinstance(driver, NoDriver)] == []
-    assert {"fs", "ip", "app", "disk.loop", "hb.openha", "sync.rsync"} <= {d.type_name for d in drivers}

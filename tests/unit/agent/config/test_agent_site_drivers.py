@@ -103,6 +103,11 @@ MISTAKES = {
 }
 
 
+@pytest.fixture(autouse=True)
+def trust_in_site_drivers():
+    """Here each driver has its trial."""
+
+
 @pytest.fixture
 def site(tmp_path):
     """A node with a good service, and one whose driver is the example with a mistake."""

@@ -11,7 +11,7 @@ from opensvc_hb.daemon.configuration.self_check import readable_secrets
 from opensvc_hb.daemon.configuration.settings import read_settings
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.services_table import ServiceLine
-from tests.unit.agent_site import BASE, Site
+from tests.unit.agent_site import BASE, Site, write_script
 
 NOBODY = 65534
 as_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a file to somebody else")
@@ -22,8 +22,7 @@ def launcher(tmp_path):
     """A launcher that is root's, as all of its way is."""
     path = tmp_path / "srv/web/launcher"
     path.parent.mkdir(parents=True)
-    path.write_text("#!/bin/sh\n")
-    path.chmod(0o755)
+    write_script(path, "#!/bin/sh\n")
     return path
 
 
@@ -62,8 +61,7 @@ def test_permission_check_terminates_on_symlink_loop(tmp_path):
     assert writable_warning(str(tmp_path / "a")) is None
 
 
-def test_service_check_warns_of_writable_start_script_trigger_and_service_file(tmp_path):
-    site = Site(tmp_path)
+def test_service_check_warns_of_writable_start_script_trigger_and_service_file(site):
     program = site.top / "launcher"
     program.write_text("#!/bin/sh\n")
     program.chmod(0o757)
@@ -200,8 +198,7 @@ def test_secret_file_readable_by_group_or_others_is_reported(
         ("[app#1]\nscript = -x\nstart = 1", "app#1.script", "-x"),
     ],
 )
-def test_config_value_that_looks_like_command_option_is_refused(tmp_path, section, keyword, name):
-    site = Site(tmp_path)
+def test_config_value_that_looks_like_command_option_is_refused(site, section, keyword, name):
     site.service("svc", f"{BASE}{section}\n")
     errors, _ = site.loader.validate("svc")
     assert [str(error).partition(": ")[2] for error in errors] == [

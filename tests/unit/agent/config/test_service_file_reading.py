@@ -3,14 +3,13 @@
 import pytest
 
 from opensvc_hb.agent.config.keywords import Keyword
-from opensvc_hb.agent.config.resolve import NODES_MAX, ResolvedConfig, UnresolvedError
+from opensvc_hb.agent.config.resolve import NODES_MAX, ResolvedConfig
 from opensvc_hb.agent.config.sections import KEYS
 from opensvc_hb.errors import ConfigurationErrors, HbError
 from opensvc_hb.parsing.ini import parse
 from opensvc_hb.parsing.values import Kind
-from tests.unit.agent_site import BASE, Site
+from tests.unit.agent_site import BASE, HEARTBEAT
 
-HEARTBEAT = "[hb#0]\ntype = OpenHA\n"
 FS = "[fs#1]\ntype = ext4\ndev = /dev/a\nmnt = /a\n"
 SAYS = """
 [DEFAULT]
@@ -28,11 +27,6 @@ loop = {fs#data.loop}
 script = {fs#data.mnt}/run
 pre_start = awk '{print}' {fs#data.mnt} ${x}
 """
-
-
-@pytest.fixture
-def site(tmp_path):
-    return Site(tmp_path)
 
 
 def value(text, section, name, kind=Kind.PATH):
@@ -65,7 +59,7 @@ def test_unknown_variable_reference_is_refused_except_in_command_lines():
     """Nothing is ever mounted on a folder that is called {svcname}; awk keeps its braces."""
     with pytest.raises(ValueError, match=r"^\{env.nowhere\} cannot be put in: \[env\] has no"):
         value(SAYS, "fs#data", "bad")
-    with pytest.raises(ValueError, match="refers to itself"):
+    with pytest.raises(ValueError, match=r"^\{fs#data.loop\} refers to itself, or to words in .* 10 deep$"):
         value(SAYS, "fs#data", "loop")
     assert value(SAYS, "app#1", "pre_start", Kind.COMMAND) == "awk '{print}' /srv/web ${x}"
 
@@ -228,14 +222,6 @@ def test_keyword_scoped_to_node_outside_service_node_list_gives_notice(site):
     site.service("db", BASE.replace("n1 n2", "n1 n9"))
     notices = [str(notice) for notice in site.loader.check_file("db").notices]
     assert "DEFAULT.nodes: 'n9' is not in /etc/opensvc/hb/nodes" in " ".join(notices)
-
-
-def test_self_referencing_value_is_reported_in_one_error():
-    file = parse("[fs#1]\nmnt = {fs#2.mnt}/a\n[fs#2]\nmnt = {fs#1.mnt}/b\n", "f")
-    with pytest.raises(
-        UnresolvedError, match=r"^\{fs#2.mnt\} refers to itself, or to words in words, more than 10 deep$"
-    ):
-        ResolvedConfig(file, "web", "n1").value("fs#1", Keyword("mnt", "", kind=Kind.PATH))
 
 
 @pytest.mark.parametrize("section", ["[pool#1]\npoolname = tank\n", "[disk#1]\ntype = zpool\nname = tank\n"])
