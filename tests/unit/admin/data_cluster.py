@@ -79,6 +79,13 @@ class WithData(Cluster):
         nothing = self.files() == {"n1": [], "n2": []} and not files_in(self.disk)
         return nothing and self.running.exists() and files_in(self.data) == ROWS
 
+    def kill_once(self, node, step):
+        def kill(_request):
+            del self.seen[node][step]
+            raise Killed
+
+        self.seen[node][step] = kill
+
 
 @pytest.fixture
 def cluster(tmp_path, monkeypatch):

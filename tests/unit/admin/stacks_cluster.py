@@ -13,7 +13,7 @@ from opensvc_hb.linux.containers.stack import KeptStacks, Stack, encode_stack
 from opensvc_hb.linux.tracking.data_paths import DataPlace
 from opensvc_hb.node import daemon_queries
 from opensvc_hb.node.stored_plans import stored_plans
-from tests.unit.admin.data_cluster import Killed, files_in, fill
+from tests.unit.admin.data_cluster import files_in, fill
 from tests.unit.fake_engine import FakeEngine, short_directory
 
 HEAD = "[DEFAULT]\nservice_type = TST\nnodes = n1 n2\n\n[hb#0]\ntype = OpenHA\n"
@@ -117,13 +117,6 @@ class Running:
 
     def texts(self):
         return [(root.etc / "web.env").read_text() for root in self.cluster.roots.values()]
-
-    def kill_once(self, node, step):
-        def kill(_request):
-            del self.cluster.seen[node][step]
-            raise Killed
-
-        self.cluster.seen[node][step] = kill
 
     def expect(self, has_joined):
         assert (files_in(self.copy), files_in(self.pages)) == ((PAGES, {}) if has_joined else ({}, PAGES))

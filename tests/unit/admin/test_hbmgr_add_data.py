@@ -86,14 +86,8 @@ def test_killed_data_copy_is_redone_by_next_add(cluster, monkeypatch):
 
 @pytest.mark.parametrize("where", ["n1 service write", "n2 service write", "n1 service set aside"])
 def test_killed_add_is_resumed_with_all_its_data_directories(cluster, tmp_path, where):
-    name, request = where.split(" ", 1)
     cluster.has_volume(tmp_path / "rows")
-
-    def kill(_request):
-        del cluster.seen[name][request]
-        raise Killed
-
-    cluster.seen[name][request] = kill
+    cluster.kill_once(*where.split(" ", 1))
     with pytest.raises(Killed):
         cluster.add_all("--move-data")
     later = {"later": "4"}

@@ -173,7 +173,7 @@ def test_interrupted_copy_of_a_joining_stack_is_undone(running, monkeypatch):
 @pytest.mark.parametrize("where", ["n1 service set aside", "n1 service apply", "n2 service replace"])
 def test_killed_join_is_continued_by_the_same_command(running, where):
     """The stopped stack no longer shows its data."""
-    running.kill_once(*where.split(" ", 1))
+    running.cluster.kill_once(*where.split(" ", 1))
     with pytest.raises(Killed):
         running.join()
     running.cluster.seen["n1"]["service places"] = {"places": []}
@@ -211,7 +211,7 @@ def test_stack_leaves_with_its_newest_data_and_can_join_again(running, killed_at
     running.join()
     fill(running.copy, {"newer": "page"})
     if killed_at:
-        running.kill_once(*killed_at)
+        running.cluster.kill_once(*killed_at)
         with pytest.raises(Killed):
             running.type("remove", "--compose", "wiki")
     running.type("remove", "--compose", running.file)

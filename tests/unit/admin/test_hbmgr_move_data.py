@@ -40,12 +40,7 @@ def test_interrupted_copy_is_undone(running, monkeypatch):
 @pytest.mark.parametrize("where", ["n1 service replace", "n2 service replace", "n1 service set aside"])
 def test_killed_command_keeps_the_service_from_starting_until_it_is_repeated(running, where):
     node, step = where.split(" ", 1)
-
-    def kill(_request):
-        del running.cluster.seen[node][step]
-        raise Killed
-
-    running.cluster.seen[node][step] = kill
+    running.cluster.kill_once(node, step)
     with pytest.raises(Killed):
         running.type("move-data", running.more)
     if node == "n2":
@@ -60,11 +55,7 @@ def test_killed_command_keeps_the_service_from_starting_until_it_is_repeated(run
 
 @pytest.mark.parametrize("late_files", [{}, {"late": "upload"}])
 def test_repeated_command_tells_how_to_add_files_that_came_after_the_copy(running, late_files):
-    def kill(_request):
-        del running.cluster.seen["n1"]["service set aside"]
-        raise Killed
-
-    running.cluster.seen["n1"]["service set aside"] = kill
+    running.cluster.kill_once("n1", "service set aside")
     with pytest.raises(Killed):
         running.type("move-data", running.more)
     fill(running.more, late_files)

@@ -21,16 +21,13 @@ from opensvc_hb.node.stored_plans import stored_plans
 from opensvc_hb.node.tried_disks import TrialOutcome, forget_outcome, read_outcome
 from tests.core_builders import make_config
 from tests.unit.admin.add_cluster import EXT4, NODES, Cluster, Keyboard
+from tests.unit.admin.data_cluster import Killed
 from tests.unit.disk_of_two_nodes import Node, SharedDisk, start
 from tests.unit.driver_loader import driver
 
 pytestmark = pytest.mark.slow
 
 FILE = "[DEFAULT]\nservice_type = TST\nnodes = n1 n2\n\n[hb#0]\ntype = OpenHA\n\n[vg#1]\nvgname = vg1\n"
-
-
-class Killed(BaseException):
-    """The command ends without any cleanup."""
 
 
 class Site(Cluster):

@@ -26,25 +26,21 @@ def test_manual_start_is_refused_while_service_runs_on_peer(state, name):
     assert SecondStartCheck(daemon("STOPPED", state), name, "restart").refusal() == why
 
 
-def test_service_of_unreachable_node_counts_as_possibly_running():
-    silent = daemon("STOPPED", "UNKNOWN", "STARTED")
-    assert (
-        SecondStartCheck(silent, "web", "start").refusal().startswith("n2 is silent and may still run it; ")
-    )
-    assert SecondStartCheck(daemon("STOPPED", "UNKNOWN", "STARTED", True), "web", "start").refusal() == ""
-    assert SecondStartCheck(daemon("STOPPED", "UNKNOWN", "STOPPED"), "web", "start").refusal() == ""
-
-
-def test_service_with_unknown_state_on_peer_counts_as_possibly_running():
-    unknown = daemon("STOPPED", "UNKNOWN", "UNKNOWN")
-    assert (
-        SecondStartCheck(unknown, "web", "startapp")
-        .refusal()
-        .startswith("n2 does not tell whether it runs there; ")
-    )
+@pytest.mark.parametrize(
+    ("states", "action", "reason"),
+    [
+        (("STOPPED", "UNKNOWN", "STARTED"), "start", "n2 is silent and may still run it; "),
+        (("STOPPED", "UNKNOWN", "UNKNOWN"), "startapp", "n2 does not tell whether it runs there; "),
+        (("STOPPING", "STOPPED"), "restart", "it is STOPPING here"),
+    ],
+)
+def test_manual_start_is_refused_while_service_may_run_elsewhere(states, action, reason):
+    assert SecondStartCheck(daemon(*states), "web", action).refusal().startswith(reason)
 
 
 def test_manual_start_is_allowed_when_it_cannot_cause_double_start():
+    assert SecondStartCheck(daemon("STOPPED", "UNKNOWN", "STARTED", True), "web", "start").refusal() == ""
+    assert SecondStartCheck(daemon("STOPPED", "UNKNOWN", "STOPPED"), "web", "start").refusal() == ""
     assert SecondStartCheck(daemon("STARTED", "UNKNOWN", "STARTED"), "web", "startip").refusal() == ""
     assert SecondStartCheck(daemon("FROZEN_STOP", "FROZEN_STOP"), "web", "startfs").refusal() == ""
     assert SecondStartCheck(daemon("STOPPED", "STARTED"), "web", "startstandby").refusal() == ""
@@ -60,14 +56,6 @@ def test_service_stopped_while_restart_waited_for_lock_stays_stopped(here):
     restart = SecondStartCheck(lambda request: answers.pop(0)(request), "web", "restart")
     assert restart.refusal() == ""
     assert restart.refusal() == f"it is {here} here now, and may start elsewhere; look: hbmgr status web"
-
-
-def test_manual_start_is_refused_while_service_is_stopping():
-    assert (
-        SecondStartCheck(daemon("STOPPING", "STOPPED"), "web", "restart")
-        .refusal()
-        .startswith("it is STOPPING here")
-    )
 
 
 def test_manual_start_of_cluster_managed_service_is_refused_while_daemon_is_down(tmp_path):

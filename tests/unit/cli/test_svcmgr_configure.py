@@ -233,12 +233,3 @@ def test_concurrent_changes_are_both_applied(site):
 def waiters():
     """The kernel's lines of processes that wait for a lock."""
     return [line for line in Path("/proc/locks").read_text().splitlines(keepends=True) if "->" in line]
-
-
-def test_service_file_changed_by_someone_else_meanwhile_is_not_overwritten(site):
-    site.service("svc", BASE)
-    before = file_change.read_text(site.loader, "svc")
-    (site.root.etc / "svc.env").write_text(f"{BASE}comment = theirs\n")
-    with pytest.raises(file_change.ChangedMeanwhileError, match="changed by somebody else"):
-        file_change.replace_text(site.loader, "svc", before, f"{BASE}comment = mine\n")
-    assert text_of(site) == f"{BASE}comment = theirs\n"

@@ -1,30 +1,25 @@
 """After force-start and force-stop, a foreign service's started flag matches the daemon's state."""
 
-import shutil
-import tempfile
-from pathlib import Path
-
 import pytest
 
 from opensvc_hb.agent.support.lock import service_lock
 from opensvc_hb.cli.hbmgr.commands.services import persist_forced_state
-from opensvc_hb.daemon.control.server import ControlServer
 from opensvc_hb.linux.tracking import started_flag
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.services_table import services_path
+from tests.unit.cli.processes import answering
+from tests.unit.fake_engine import short_directory
 
 
 @pytest.fixture
 def root():
-    # A socket's address is short, pytest's directories are not.
-    top = Path(tempfile.mkdtemp(prefix="hbf"))
-    made = Root(top)
-    for directory in (made.hb, made.run, made.var):
-        directory.mkdir(parents=True)
-    services_path(made).write_text("one /one.sh n1 n2 /bin/true\ntwo /two.sh n1 n2 /bin/true\n")
-    (made.etc / "web.env").write_text("[DEFAULT]\nnodes = n1 n2\n")
-    yield made
-    shutil.rmtree(top)
+    with short_directory() as top:
+        made = Root(top)
+        for directory in (made.hb, made.run, made.var):
+            directory.mkdir(parents=True)
+        services_path(made).write_text("one /one.sh n1 n2 /bin/true\ntwo /two.sh n1 n2 /bin/true\n")
+        (made.etc / "web.env").write_text("[DEFAULT]\nnodes = n1 n2\n")
+        yield made
 
 
 @pytest.fixture
@@ -37,10 +32,8 @@ def daemon(root):
         else:
             reply({"ok": True, "service": request["service"], "state": states[request["service"]]})
 
-    server = ControlServer(root.socket, handle)
-    server.start()
-    yield states
-    server.close()
+    with answering(root, handle):
+        yield states
 
 
 def marks(root):

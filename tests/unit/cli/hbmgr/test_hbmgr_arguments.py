@@ -1,12 +1,8 @@
 """hbmgr as a process of its own: invalid arguments, reloads, the steps of a key rotation."""
 
-import contextlib
 import json
-import os
-import shutil
 import subprocess
 import sys
-import tempfile
 from pathlib import Path
 from queue import SimpleQueue
 
@@ -17,7 +13,6 @@ from opensvc_hb.cli.hbmgr.commands import orders
 from opensvc_hb.cli.hbmgr.status.command import mount_notes
 from opensvc_hb.daemon.configuration.composing import Loaded
 from opensvc_hb.daemon.control.answers import RequestHandler, Sources
-from opensvc_hb.daemon.control.server import ControlServer
 from opensvc_hb.links.wire import keyring as keys
 from opensvc_hb.linux.tracking.mount_flag import freeze_for_mount, mounted_text
 from opensvc_hb.node.daemon_queries import DaemonRefused
@@ -25,43 +20,17 @@ from opensvc_hb.node.finding.file_errors import (
     file_error,
 )
 from opensvc_hb.node.paths import Root
-
-REPOSITORY = Path(__file__).resolve().parents[4]
+from tests.unit.cli.processes import REPOSITORY, answering, hbmgr
+from tests.unit.fake_engine import short_directory
 
 
 @pytest.fixture
 def root():
-    # A socket's address is short, pytest's directories are not.
-    top = Path(tempfile.mkdtemp(prefix="hbw"))
-    made = Root(top)
-    for directory in (made.hb, made.run, made.var, made.log):
-        directory.mkdir(parents=True)
-    yield made
-    shutil.rmtree(top)
-
-
-def hbmgr(root, *words, **options):
-    environment = {**os.environ, "OSVC_ROOT": str(root.top), "OSVC_NODENAME": "n1"}
-    pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE, **options}
-    return subprocess.run(
-        [sys.executable, "-m", "opensvc_hb.cli.hbmgr", *words],
-        cwd=REPOSITORY,
-        env=environment,
-        text=True,
-        timeout=60,
-        check=False,
-        **pipes,
-    )
-
-
-@contextlib.contextmanager
-def daemon(root, handle):
-    server = ControlServer(root.socket, handle)
-    server.start()
-    try:
-        yield
-    finally:
-        server.close()
+    with short_directory() as top:
+        made = Root(top)
+        for directory in (made.hb, made.run, made.var, made.log):
+            directory.mkdir(parents=True)
+        yield made
 
 
 @pytest.mark.slow
@@ -89,7 +58,7 @@ def test_service_named_twice_on_command_line_is_sent_to_daemon_once(root):
         seen.append((request["request"], request["services"]))
         reply({"ok": True, "code": 0, "text": "web: already STARTED"})
 
-    with daemon(root, handle):
+    with answering(root, handle):
         assert hbmgr(root, "start", "web,db,web").returncode == 0
     assert seen == [("untried", ["web", "db"]), ("command", ["web", "db"])]
 
@@ -100,7 +69,7 @@ def test_planned_move_is_not_ordered_while_the_daemon_cannot_say_what_runs(root,
     monkeypatch.setattr(orders, "STARTUP_LIMIT_S", 0.0)
     inbox = SimpleQueue()
     starting = RequestHandler(inbox, Sources(lambda: None, None, None, None, None, None))
-    with daemon(root, starting.handle), pytest.raises(DaemonRefused) as refusal:
+    with answering(root, starting.handle), pytest.raises(DaemonRefused) as refusal:
         load_command(words[0]).run(make_parser(words[:1]).parse_args(words), root)
     assert str(refusal.value) == "nothing was stopped: the daemon is starting; try again"
     assert refusal.value.exit_code == 8
@@ -117,7 +86,7 @@ def test_planned_move_waits_for_a_starting_daemon(root):
         is_starting = len(seen) < 3
         reply({"ok": False, "code": 8, "error": "the daemon is starting"} if is_starting else {"ok": True})
 
-    with daemon(root, handle):
+    with answering(root, handle):
         assert hbmgr(root, "leave", "--format", "json").returncode == 0
     assert seen[:3] == ["instances"] * 3
     assert seen[-1] == "leave"
@@ -172,14 +141,14 @@ def reloading(problems=(), refused=False, waiting=()):
 
 @pytest.mark.slow
 def test_reload_command_confirms_that_new_configuration_is_in_effect(root):
-    with daemon(root, reloading()):
+    with answering(root, reloading()):
         ended = hbmgr(root, "reload")
     assert (ended.returncode, ended.stdout) == (0, "read again: 2 links and 1 service are in force\n")
 
 
 @pytest.mark.slow
 def test_reload_lists_settings_that_need_daemon_restart(root):
-    with daemon(root, reloading(waiting=("max_parallel", "control_group"))):
+    with answering(root, reloading(waiting=("max_parallel", "control_group"))):
         ended = hbmgr(root, "reload")
     later = "after a restart of the daemon also: max_parallel, control_group"
     assert ended.stdout == f"read again: 2 links and 1 service are in force; {later}\n"
@@ -193,7 +162,7 @@ def test_reload_lists_settings_that_need_daemon_restart(root):
     ],
 )
 def test_reload_of_invalid_files_fails_with_errors(root, refused, end):
-    with daemon(root, reloading(("monitor:5: columns: 3 columns",), refused)):
+    with answering(root, reloading(("monitor:5: columns: 3 columns",), refused)):
         ended = hbmgr(root, "reload")
     assert (ended.returncode, ended.stdout) == (6, "")
     assert ended.stderr.splitlines() == ["monitor:5: columns: 3 columns", end]
@@ -233,7 +202,7 @@ def test_key_rotation_step_is_refused_while_a_node_missed_previous_step(root, st
     """That node's heartbeats would be rejected, and its services taken over while it is alive."""
     write_ring(root, steps)
     before = (root.hb / "key").read_bytes()
-    with daemon(root, known):
+    with answering(root, known):
         ended = hbmgr(root, "keygen", "--rotate")
         assert (ended.returncode, (root.hb / "key").read_bytes()) == (5, before)
         assert ended.stderr.startswith(f"hbmgr: {message}")
@@ -244,7 +213,7 @@ def test_key_rotation_step_is_refused_while_a_node_missed_previous_step(root, st
 @pytest.mark.parametrize(("steps", "key_ids"), [(0, [1]), (1, [1, 2]), (2, [2, 1])])
 def test_each_key_rotation_step_prints_its_number(root, steps, key_ids):
     write_ring(root, steps)
-    with daemon(root, knowing(key_ids, opens=key_ids)):
+    with answering(root, knowing(key_ids, opens=key_ids)):
         ended = hbmgr(root, "keygen", "--rotate", "--format", "json")
     assert f"step {steps + 1} of 3" in json.loads(ended.stdout)["text"]
 

@@ -3,7 +3,6 @@
 import json
 import os
 import subprocess
-import sys
 from contextlib import closing
 from pathlib import Path
 
@@ -11,7 +10,7 @@ import pytest
 
 from opensvc_hb.admin.errors import Refused
 from opensvc_hb.agent.adapters.node import NodeAdapter
-from opensvc_hb.cli.hbmgr import command as hbmgr
+from opensvc_hb.cli.hbmgr.command import run
 from opensvc_hb.cli.hbmgr.importing import command as hb_import
 from opensvc_hb.cli.hbmgr.importing.convert import with_both_protocols
 from opensvc_hb.cli.hbmgr.importing.plan import make_plan
@@ -33,11 +32,10 @@ from opensvc_hb.daemon.store.store_file import Store
 from opensvc_hb.errors import ConfigurationError, ExitCode, HbError, WrongInvocation
 from opensvc_hb.linux.tracking import started_flag
 from opensvc_hb.node.paths import Root
+from tests.unit.cli.processes import EZ_NAMES, REPOSITORY, hbmgr
 from tests.unit.openha_field import MONITOR, Field
 
-REPOSITORY = Path(__file__).resolve().parents[4]
 GOLDEN = REPOSITORY / "tests/golden/import"
-EZ_NAMES = ("EZ_NODES", "EZ_MONITOR", "EZ_SERVICES", "EZ_VAR", "EZ")
 
 
 @pytest.fixture
@@ -48,20 +46,6 @@ def field(tmp_path):
 @pytest.fixture
 def fhs(tmp_path):
     return Field(tmp_path, OpenHaLayout.FHS)
-
-
-def run(field, *words):
-    """Run hbmgr as a process of its own, on the field's node n1."""
-    variables = {name: value for name, value in os.environ.items() if name not in EZ_NAMES}
-    return subprocess.run(
-        [sys.executable, "-m", "opensvc_hb.cli.hbmgr", *words],
-        cwd=REPOSITORY,
-        env={**variables, "OSVC_ROOT": str(field.top), "OSVC_NODENAME": "n1"},
-        capture_output=True,
-        text=True,
-        timeout=60,
-        check=False,
-    )
 
 
 @pytest.fixture
@@ -517,7 +501,7 @@ def test_unfreeze_without_previous_import_is_refused(field):
 def test_dry_run_shows_only_effective_lines_of_commented_file(field):
     field.root.hb.mkdir(parents=True, exist_ok=True)
     (field.root.hb / "hb.conf").write_text((REPOSITORY / "conf.d/hb.conf").read_text())
-    text = run(field, "import", str(field.directory), "--dry-run").stdout
+    text = hbmgr(field, "import", str(field.directory), "--dry-run").stdout
     assert "hb.conf (replaced)\n    [hb]\n    protocol = both\nservice" in text
 
 
@@ -527,7 +511,7 @@ def test_import_dry_run_shows_full_plan_and_writes_nothing(field, golden):
     field.state("busybox", "n1", b"6\0")
     before = sorted(field.top.rglob("*"))
     golden(
-        GOLDEN / "legacy-dry-run.txt", shown(field, run(field, "import", str(field.directory), "--dry-run"))
+        GOLDEN / "legacy-dry-run.txt", shown(field, hbmgr(field, "import", str(field.directory), "--dry-run"))
     )
     assert sorted(field.top.rglob("*")) == before
 
@@ -540,7 +524,7 @@ def test_import_of_openha_from_system_directories_prints_expected_notes(fhs, gol
     fhs.write("services", services + "far /far.sh a.example b.example /bin/true\nlost /lost.sh n1 n2 /lost\n")
     fhs.state("registry", "n1", b"7\0")
     fhs.state("web", "n1", b"2\0")
-    golden(GOLDEN / "fhs-dry-run.txt", shown(fhs, run(fhs, "import", str(fhs.directory), "--dry-run")))
+    golden(GOLDEN / "fhs-dry-run.txt", shown(fhs, hbmgr(fhs, "import", str(fhs.directory), "--dry-run")))
 
 
 def test_import_errors_go_to_stderr_with_exit_6(field, import_here, golden):
@@ -551,7 +535,7 @@ def test_import_errors_go_to_stderr_with_exit_6(field, import_here, golden):
 
 @pytest.mark.slow
 def test_import_with_json_format_prints_one_document(field, import_here):
-    ended = run(field, "import", str(field.directory), "--dry-run", "--format", "json")
+    ended = hbmgr(field, "import", str(field.directory), "--dry-run", "--format", "json")
     document = json.loads(ended.stdout)
     assert (ended.returncode, ended.stderr, document["ok"], document["written"]) == (0, "", True, False)
     assert {Path(file["path"]).name: file["change"] for file in document["files"]} == {
@@ -581,7 +565,7 @@ def test_import_with_json_format_prints_one_document(field, import_here):
 )
 def test_invalid_import_arguments_are_refused(words, message):
     with pytest.raises(WrongInvocation, match=message):
-        hbmgr.run(words)
+        run(words)
 
 
 @pytest.mark.parametrize("theirs", [b"0\0", b"2\0", b"3\0", b"7\0"])

@@ -1,12 +1,8 @@
 """Helpers for the screens of hbmgr and svcmon: arguments, times, origins, following the journal."""
 
 import json
-import os
-import subprocess
-import sys
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta, timezone
-from pathlib import Path
 
 import pytest
 
@@ -33,6 +29,7 @@ from opensvc_hb.node.finding.record import ERROR, WARNING, Finding, Fix, command
 from opensvc_hb.node.paths import Root
 from opensvc_hb.parsing.times import local_text, parse_since
 from tests.unit.alarm_builders import findings_of_alarms
+from tests.unit.cli.processes import hbmgr
 
 COMMANDS = ("status", "start", "stop", "switch", "on", "hold", "events")
 ZONE = timezone(timedelta(hours=2))
@@ -418,12 +415,7 @@ def test_since_option_filters_events_by_time_and_rejects_invalid_time(tmp_path):
         writer.write(Journal("web", "state", "", str(number), ""))
 
     def events(*words):
-        environment = {**os.environ, "OSVC_ROOT": str(tmp_path), "OSVC_NODENAME": "n1"}
-        argv = [sys.executable, "-m", "opensvc_hb.cli.hbmgr", "events", "--format", "json", *words]
-        place = Path(__file__).resolve().parents[4]
-        return subprocess.run(
-            argv, env=environment, cwd=place, capture_output=True, text=True, timeout=60, check=False
-        )
+        return hbmgr(Root(tmp_path), "events", "--format", "json", *words)
 
     assert len(json.loads(events().stdout)) == 50
     assert len(json.loads(events("--since", "2019-12-31").stdout)) == 60

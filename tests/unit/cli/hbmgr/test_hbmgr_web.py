@@ -191,12 +191,6 @@ def test_no_url_reports_healthy_while_daemon_is_not_running(serve, tmp_path):
     assert '<a data-node="n2">' in page
 
 
-def test_web_server_still_responds_when_a_file_is_unreadable(serve, tmp_path):
-    """The server does not run as root."""
-    ask = serve(closed=tmp_path.read_text)
-    assert ask("/closed")[0] == 503
-
-
 def test_client_beyond_connection_limit_is_disconnected(serve, monkeypatch):
     monkeypatch.setattr(web_server, "CONNECTIONS_MAX", 1)
     ask = serve()

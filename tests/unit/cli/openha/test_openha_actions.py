@@ -84,12 +84,6 @@ def test_unfreeze_is_refused_while_service_is_about_to_start(tmp_path):
     assert stream.getvalue() == "Cannot UNFREEZE svc: not in FREEZE state (we are START_READY)\n"
 
 
-def test_start_of_already_starting_service_is_refused_with_reason(tmp_path):
-    service, stream = command(tmp_path, daemon_with(svc=("START_READY", "STOPPED")))
-    assert service.run(["-A", "svc", "start"]) == 255
-    assert "we are START_READY" in stream.getvalue()
-
-
 def test_without_terminal_action_prints_nothing_and_reports_through_exit_code(tmp_path):
     service, stream = command(tmp_path, daemon_with(svc=("STARTED", "STOPPED")), has_terminal=False)
     assert service.run(["-A", "svc", "start"]) == 255

@@ -3,10 +3,7 @@
 import contextlib
 import json
 import os
-import shutil
 import subprocess
-import sys
-import tempfile
 from pathlib import Path
 
 import pytest
@@ -14,23 +11,21 @@ import pytest
 from opensvc_hb.cli.openha.compat import disable_tree, install, read_record, remove
 from opensvc_hb.core.model.states import State
 from opensvc_hb.daemon.configuration.settings import read_settings
-from opensvc_hb.daemon.control.server import ControlServer
 from opensvc_hb.daemon.openha.state_file_format import state_file, write_state
 from opensvc_hb.errors import HbError
 from opensvc_hb.node.paths import Root
 from tests.openha_fakes import FakeDaemon, FakeService, write_cluster
+from tests.unit.cli.processes import REPOSITORY, answering, hbmgr
+from tests.unit.fake_engine import short_directory
 
-REPOSITORY = Path(__file__).resolve().parents[4]
 ENTRIES = {"bin", "conf", "doc", "env.sh", "ezha", "ezha.init", "log", "services"}
 
 
 @pytest.fixture
 def place():
-    # A socket's address is short, pytest's directories are not.
-    top = Path(tempfile.mkdtemp(prefix="hbc"))
-    write_cluster(top)
-    yield Root(top)
-    shutil.rmtree(top)
+    with short_directory() as top:
+        write_cluster(top)
+        yield Root(top)
 
 
 @pytest.fixture
@@ -45,19 +40,6 @@ def everything(top):
         return str(path.readlink()) if path.is_symlink() else path.is_file() and path.read_bytes()
 
     return {str(path.relative_to(top)): what(path) for path in sorted(top.rglob("*"))}
-
-
-def hbmgr(place, *words):
-    environment = {**os.environ, "OSVC_ROOT": str(place.top), "OSVC_NODENAME": "n1"}
-    return subprocess.run(
-        [sys.executable, "-m", "opensvc_hb.cli.hbmgr", *words],
-        cwd=REPOSITORY,
-        env=environment,
-        capture_output=True,
-        text=True,
-        timeout=60,
-        check=False,
-    )
 
 
 def shell(place, script):
@@ -78,13 +60,8 @@ def shell(place, script):
 
 @contextlib.contextmanager
 def daemon(place, fake):
-    place.run.mkdir(parents=True, exist_ok=True)
-    server = ControlServer(place.socket, lambda request, _peer, reply: reply(fake.ask(request, 1.0)))
-    server.start()
-    try:
+    with answering(place, lambda request, _peer, reply: reply(fake.ask(request, 1.0))):
         yield fake
-    finally:
-        server.close()
 
 
 def test_compatibility_directory_has_openha_layout_and_links_to_our_config_files(place, prefix):
