@@ -86,6 +86,7 @@ class EffectExecutor:
         self._last_stored_state = Stored()  # the newest record that was passed to the store
         self._reply_callbacks: dict[int, Callable[[fx.Reply], None]] = {}
         self._running_actions: dict[int, str] = {}  # svcname by action ID, for actions that change resources
+        self._unconfirmed_starts: dict[int, fx.RunAction] = {}  # by action ID; they wait for the guardian
         self._deferred: deque[Callable[[], None]] = deque()
         self._log_delay_from = self._log_delay_until = 0.0  # the period during which logging is delayed
 
@@ -154,6 +155,8 @@ class EffectExecutor:
             self.run_deferred()
         if self.guardian is not None:
             self.guardian.poll()
+        for action_id in list(self._unconfirmed_starts):
+            self._run_action(self._unconfirmed_starts.pop(action_id))
 
     def when_journalled(self, on_written: Callable[[], None]) -> None:
         """Call `on_written` as soon as all journal entries so far are in the journal file."""
@@ -225,7 +228,10 @@ class EffectExecutor:
                 assert_never(effect)
 
     def _cancel_action(self, effect: fx.CancelAction) -> None:
-        blocked_action = self._write_barrier.cancel(effect.action_id)
+        action_id = effect.action_id
+        blocked_action = self._write_barrier.cancel(action_id) or self._unconfirmed_starts.pop(
+            action_id, None
+        )
         if blocked_action is None:
             self.runner.cancel(effect)
         else:
@@ -267,6 +273,10 @@ class EffectExecutor:
         is_start = action.verb is ActionVerb.START
         if is_start and self.guardian:
             refusal = self.guardian.start_refusal(action.service)
+            if refusal and self.guardian.may_confirm(action.service):
+                # A refusal would leave the service to a peer, although the guardian may only be late.
+                self._unconfirmed_starts[action.action_id] = action
+                return
             if refusal:
                 self._reject_action(action, ActionResult.NOT_RUN, f"not begun: {refusal}")
                 return

@@ -123,8 +123,8 @@ class Persist:
 class ArmGuardian:
     """Give the guardian a deadline; every order replaces the previous one.
 
-    An order that adds a service is confirmed by the guardian before any later effect is
-    performed; a start that it did not confirm is not begun (`NOT_RUN`).
+    A start waits until the guardian has confirmed an order with its service. If the guardian is given up
+    before that, the start is not begun (`NOT_RUN`).
     """
 
     # the time at which these instances must be stopped, unless a later order extends it; the guardian derives

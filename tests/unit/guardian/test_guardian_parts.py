@@ -688,6 +688,9 @@ class Hand:
     def start_refusal(self, service):
         return "" if service in self.confirmed else "the guardian does not answer: it is being started again"
 
+    def may_confirm(self, service):
+        return False
+
     def settle(self):
         self.orders.append("settle")
 
@@ -718,6 +721,25 @@ def performer(hand):
 
 def action(service, verb=ActionVerb.START):
     return fx.RunAction(service, f"{service}.env", 7, verb, 60.0)
+
+
+@pytest.mark.parametrize(
+    ("then", "call"), [("confirms", "run"), ("stays silent", "put"), ("is cancelled", "put")]
+)
+def test_start_waits_for_a_late_guardian_until_that_is_given_up(line, then, call):
+    line.guardian.on_connected(line.connection)
+    line.order("svc1")
+    rest, hands = performer(line.guardian)
+    hands.perform([action("svc1")])
+    assert rest.calls == []
+    if then == "is cancelled":
+        hands.perform([fx.CancelAction("svc1", action("svc1").action_id)])
+    if then != "stays silent":
+        line.confirmations.put((1, 2))
+    for _ in range(20):
+        line.now += 0.2
+        hands.perform([])
+    assert [name for name, *_ in rest.calls if name in ("run", "put")] == [call]
 
 
 def test_guardian_is_armed_before_start_and_unguarded_start_is_refused():
