@@ -9,8 +9,9 @@ from opensvc_hb.core.model.states import ActionVerb
 from opensvc_hb.core.model.stored_state import Stored
 from opensvc_hb.errors import ExitCode
 
+PROBE_S = 0.6  # the probe for a service's addresses, which a start makes unless it was prefetched
 # The wait before a stop that `gives_notice`, if the service has an address. Meanwhile the next node gets a
-# heartbeat, forks, and probes the addresses (0.6 s).
+# heartbeat, forks, and probes the addresses.
 NOTICE_S = 0.8
 
 

@@ -97,7 +97,7 @@ class NodeSight:
 
     state: State | None = None
     entered_at: float | None = None  # when that state began; None if its duration would say nothing
-    may_give_notice: bool = False  # whether that state is a stop that may begin with `NOTICE_S`
+    lead_s: float = 0.0  # a wait in that state that a failover lacks: `NOTICE_S` or `PROBE_S`
     fit_since: float | None = None  # since when the peer reports nothing against running the service
     failed_at: float | None = None  # when a resource failed there, until the peer is fit again
     flapped_at: float = -math.inf  # when the peer was last fit again within a timeout of such a failure

@@ -13,7 +13,7 @@ import math
 from collections.abc import Iterator
 
 from opensvc_hb.core.model.config import MonitorAction, Monitored
-from opensvc_hb.core.model.effects import NOTICE_S
+from opensvc_hb.core.model.effects import NOTICE_S, PROBE_S
 from opensvc_hb.core.model.instance import Instance
 from opensvc_hb.core.model.monitored_resources import MoveTimes, NodeSight
 from opensvc_hb.core.model.node_state import NodeState
@@ -50,13 +50,9 @@ def watch_nodes(turn: Turn, name: str) -> None:
             times = _with_ended_action(times, sight, state, turn.now)
             # The stop of a failed start may have little to do, and an action may be older than this sight.
             is_timed = sight.state in UP if state is State.STOPPING else sight.state is not None
-            is_own = node == turn.config.node
-            is_recovery = instance.pending_stop.is_recovery if is_own else sight.failed_at is not None
+            lead_s = _lead_s(turn, instance, node, state, sight) if has_address else 0.0
             sights[node] = replace(
-                sight,
-                state=state,
-                entered_at=turn.now if is_timed else None,
-                may_give_notice=state is State.STOPPING and has_address and not is_recovery,
+                sight, state=state, entered_at=turn.now if is_timed else None, lead_s=lead_s
             )
     if (sights, times) != (instance.monitored.sights, instance.monitored.move_times):
         turn.put_quiet(
@@ -64,14 +60,25 @@ def watch_nodes(turn: Turn, name: str) -> None:
         )
 
 
+def _lead_s(turn: Turn, instance: Instance, node: str, state: State, sight: NodeSight) -> float:
+    """Return the part of a stop or start with an address that a failover does not spend."""
+    if node != turn.config.node:
+        return NOTICE_S if state is State.STOPPING and sight.failed_at is None else 0.0
+    if state is State.STOPPING and not instance.pending_stop.is_recovery:
+        return NOTICE_S
+    return PROBE_S if state is State.STARTING and instance.service not in turn.state.prefetched else 0.0
+
+
 def _with_ended_action(times: MoveTimes, sight: NodeSight, state: State, now: float) -> MoveTimes:
-    took_s = None if sight.entered_at is None else round(now - sight.entered_at, 2)
-    if took_s is not None and sight.state is State.STOPPING and state in (*PERMISSIVE, State.START_READY):
-        # The service still runs during the notice of a switchover, and a failover gives none.
-        gave_notice = sight.may_give_notice and state is not State.FROZEN_STOP and took_s >= NOTICE_S
-        return replace(times, stop_s=round(took_s - NOTICE_S, 2) if gave_notice else took_s)
-    if took_s is not None and sight.state is State.STARTING and state in UP:
-        return replace(times, start_s=took_s)
+    if sight.entered_at is None:
+        return times
+    took_s = now - sight.entered_at
+    if took_s >= sight.lead_s and state is not State.FROZEN_STOP:  # a stop that freezes gives no notice
+        took_s -= sight.lead_s
+    if sight.state is State.STOPPING and state in (*PERMISSIVE, State.START_READY):
+        return replace(times, stop_s=round(took_s, 2))
+    if sight.state is State.STARTING and state in UP:
+        return replace(times, start_s=round(took_s, 2))
     return times
 
 

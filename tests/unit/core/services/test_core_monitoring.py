@@ -29,9 +29,11 @@ from opensvc_hb.core.rules.monitor_table import (
     TakeoverReadiness,
     decide_monitored,
 )
+from opensvc_hb.core.services import link_wait
 from opensvc_hb.core.services.negotiation import matching_rule
 from opensvc_hb.core.services.resource_monitor import FROZEN_BY_MONITOR, best_readiness, matched_rules
 from opensvc_hb.core.step import step
+from opensvc_hb.core.turn import Turn
 from opensvc_hb.errors import ExitCode
 from tests.core_builders import (
     NOW,
@@ -633,6 +635,20 @@ def test_notice_of_a_switchover_is_no_part_of_the_time_that_a_move_takes(verb, s
     state, _ = command(step(running_node(config), up, NOW)[0], verb)
     state, _ = finish(state, now=NOW + 2.0, verb=ActionVerb.STOP, avail=Avail.DOWN)
     assert state.instances["svc1"].monitored.move_times.stop_s == pytest.approx(stop_s)
+
+
+@pytest.mark.parametrize(("prefetched", "start_s"), [({}, 2.0 - fx.PROBE_S), ({"svc1": NOW}, 2.0)])
+def test_probe_of_an_unprepared_start_is_no_part_of_the_time_that_a_move_takes(prefetched, start_s):
+    config = watched_config()
+    monitoring = Monitoring((Monitored("ip#1", 1),))
+    config = replace(config, services={"svc1": replace(config.services["svc1"], monitoring=monitoring)})
+    state = replace(running_node(config), prefetched=prefetched)
+    for now, new_state in ((NOW, State.STOPPED), (NOW, State.STARTING), (NOW + 2.0, State.STARTED)):
+        turn = Turn(state, now)
+        turn.put(replace(turn.instances["svc1"], state=new_state))
+        link_wait.watch_nodes(turn, "svc1")
+        state = turn.current()
+    assert state.instances["svc1"].monitored.move_times.start_s == pytest.approx(start_s)
 
 
 def test_peer_must_have_had_its_link_for_one_timeout():
