@@ -1,5 +1,6 @@
 """On simulated clusters, the verdict says what a power cut then shows, on each node and in each output."""
 
+import json
 from argparse import Namespace
 from dataclasses import replace
 from types import SimpleNamespace
@@ -431,7 +432,8 @@ def test_spare_is_ready_only_if_the_running_node_has_copied_to_its_present_daemo
     compared = {} if runs_ago is None else {"deb2": spare.state.incarnation - runs_ago}
     problems = DaemonProblems(compared_copies={active.state.config.services["app"].svcname: compared})
     active = AlarmInput(active.state, active.now, problems)
-    report = decode_report("deb1", encode_report(make_report(active, Evidence())))
+    sent = json.dumps(encode_report(make_report(active, Evidence())))
+    report = decode_report("deb1", json.loads(sent))
     verdicts = (
         judge_cluster(active, evidence_of(cluster.world, "deb1")),
         judge_cluster(spare, replace(evidence_of(cluster.world, "deb2"), reports={"deb1": report})),
