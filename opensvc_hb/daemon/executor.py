@@ -228,10 +228,8 @@ class EffectExecutor:
                 assert_never(effect)
 
     def _cancel_action(self, effect: fx.CancelAction) -> None:
-        action_id = effect.action_id
-        blocked_action = self._write_barrier.cancel(action_id) or self._unconfirmed_starts.pop(
-            action_id, None
-        )
+        unconfirmed_start = self._unconfirmed_starts.pop(effect.action_id, None)
+        blocked_action = self._write_barrier.cancel(effect.action_id) or unconfirmed_start
         if blocked_action is None:
             self.runner.cancel(effect)
         else:
